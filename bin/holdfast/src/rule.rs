@@ -22,6 +22,8 @@ pub enum Rule {
   holdfast rule add licence --vms sql1 --only-on alpha,beta --strict
   holdfast rule add spread --apart --tags web
   holdfast rule add oracle --tags oracle --only-on alpha,beta
+  holdfast rule add rooms --apart dc1,dc2 --by-domain
+  holdfast rule add home --tags erp --only-in room-a
 
 Without --strict, a machine starts against the rule if no other host can take it. That raises an
 alarm, and a migration mends the rule later. No rule ever stops a running machine.")]
@@ -39,7 +41,7 @@ alarm, and a migration mends the rule later. No rule ever stops a running machin
         #[arg(value_parser = value::object)]
         name: String,
     },
-    /// Change a rule's virtual machines, tags, hosts or strictness
+    /// Change a rule's virtual machines, tags, hosts, domains or strictness
     #[command(after_help = "Examples:
   holdfast rule set dcs --add-vms dc3
   holdfast rule set licence --add-hosts gamma --remove-hosts alpha
@@ -73,7 +75,13 @@ pub struct Add {
     /// Run the machines of --vms and --tags on these hosts
     #[arg(long, value_name = "HOSTS", value_delimiter = ',', group = "demand", requires = "selection")]
     only_on: Vec<String>,
-    /// The virtual machines for --only-on
+    /// Run the machines of --vms and --tags in these failure domains
+    #[arg(long, value_name = "DOMAINS", value_delimiter = ',', group = "demand", requires = "selection")]
+    only_in: Vec<String>,
+    /// With --apart, run each machine in another failure domain
+    #[arg(long, conflicts_with_all = ["together", "only_on", "only_in"])]
+    by_domain: bool,
+    /// The virtual machines for --only-on or --only-in
     #[arg(long, value_name = "VMS", value_delimiter = ',', conflicts_with_all = ["apart", "together"], group = "selection")]
     vms: Vec<String>,
     /// Also select each virtual machine while it has one of these tags
@@ -121,6 +129,15 @@ pub struct Set {
     /// Remove the hosts of these names
     #[arg(long, value_name = "HOSTS", value_delimiter = ',', group = "change")]
     remove_hosts: Vec<String>,
+    /// Replace the failure domains of a rule that was added with --only-in
+    #[arg(long, alias = "only-in", value_name = "DOMAINS", value_delimiter = ',', group = "change")]
+    domains: Option<Vec<String>>,
+    /// Add these failure domains
+    #[arg(long, value_name = "DOMAINS", value_delimiter = ',', group = "change")]
+    add_domains: Vec<String>,
+    /// Remove these failure domains
+    #[arg(long, value_name = "DOMAINS", value_delimiter = ',', group = "change")]
+    remove_domains: Vec<String>,
     /// Keep a machine off rather than start it against the rule, even after a host failure
     #[arg(long, group = "change")]
     strict: bool,
@@ -135,7 +152,18 @@ pub struct Set {
 impl Rule {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Rule::Add(Add { name, apart, together, only_on: hosts, vms, tags, strict, dry_run }) => {
+            Rule::Add(Add {
+                name,
+                apart,
+                together,
+                only_on: hosts,
+                only_in: domains,
+                by_domain,
+                vms,
+                tags,
+                strict,
+                dry_run,
+            }) => {
                 // The kind of the rule follows from the option that lists its VMs.
                 let (kind, vms) = if let Some(apart) = apart {
                     (RuleKind::Apart, apart)
@@ -147,7 +175,7 @@ impl Rule {
                 let rule = context.dry_run(dry_run).send(
                     &ADD_RULE,
                     (),
-                    &AddRule { name, kind, vms, tags, hosts, strict },
+                    &AddRule { name, kind, vms, tags, hosts, domains, by_domain, strict },
                 )?;
                 print_saved(context, &rule, "added.", dry_run)
             }
@@ -187,6 +215,8 @@ impl Set {
 
     fn change(self, context: &Context, old: PlacementRule) -> Result<(), Failure> {
         let hosts = lists::edited("hosts", &old.hosts, self.hosts, &self.add_hosts, &self.remove_hosts)?;
+        let domains =
+            lists::edited("domains", &old.domains, self.domains, &self.add_domains, &self.remove_domains)?;
         let change = ChangeRule {
             vms: self.vms,
             add_vms: self.add_vms,
@@ -195,12 +225,14 @@ impl Set {
             add_tags: self.add_tags,
             remove_tags: self.remove_tags,
             hosts: Some(hosts).filter(|hosts| *hosts != old.hosts),
+            domains: Some(domains).filter(|domains| *domains != old.domains),
             strict: (self.strict || self.no_strict).then_some(self.strict),
         };
         let new = context.dry_run(self.dry_run).send(&CHANGE_RULE, &self.name, &change)?;
         let removed = lists::removed_text("VMs", &old.vms, &new.vms)
             + &lists::removed_text("tags", &old.tags, &new.tags)
-            + &lists::removed_text("hosts", &old.hosts, &new.hosts);
+            + &lists::removed_text("hosts", &old.hosts, &new.hosts)
+            + &lists::removed_text("domains", &old.domains, &new.domains);
         print_saved(context, &new, &format!("changed.{removed}"), self.dry_run)
     }
 }
@@ -211,13 +243,23 @@ fn print_saved(context: &Context, rule: &PlacementRule, outcome: &str, dry_run: 
     output::done(context.json(), rule, &format!("Rule {} {said}\n{}", rule.name, text(rule)))
 }
 
+fn kind(rule: &PlacementRule) -> String {
+    if rule.by_domain {
+        "apart by domain".into()
+    } else if !rule.domains.is_empty() {
+        format!("only-in {}", rule.domains.join(", "))
+    } else {
+        output::api_name(&rule.kind)
+    }
+}
+
 fn row(rule: &PlacementRule) -> [String; 6] {
     let names = |all: &[String]| output::or_dash((!all.is_empty()).then(|| name_some(all, LISTED_NAMES)));
     let strict = if rule.strict { "yes" } else { "no" };
     let state = if rule.broken.is_some() { "broken" } else { "kept" };
     [
         rule.name.clone(),
-        output::api_name(&rule.kind),
+        kind(rule),
         strict.into(),
         state.into(),
         names(&Vec::from_iter(
@@ -228,7 +270,7 @@ fn row(rule: &PlacementRule) -> [String; 6] {
 }
 
 fn text(rule: &PlacementRule) -> String {
-    let mut rows = vec![("name", rule.name.clone()), ("kind", output::api_name(&rule.kind))];
+    let mut rows = vec![("name", rule.name.clone()), ("kind", kind(rule))];
     rows.extend((!rule.vms.is_empty() || rule.tags.is_empty()).then(|| ("vms", rule.vms.join(", "))));
     if !rule.tags.is_empty() {
         rows.push(("tags", rule.tags.join(", ")));

@@ -7,12 +7,13 @@ use holdfast_api::ApiError;
 use holdfast_control::defaults;
 
 /// The fields whose flag has another name, in the commands that have that flag.
-const RENAMED: [(&str, &str); 20] = [
+const RENAMED: [(&str, &str); 21] = [
     ("before_ms", "before"),
     ("chunk_bytes", "chunk-size"),
     ("client_secret", "secret-file"),
     ("disk_bus", "bus"),
     ("disk_size", "disk"),
+    ("domains", "only-in"),
     ("every_seconds", "every"),
     ("host", "to"),
     ("hosts", "only-on"),

@@ -12,7 +12,12 @@ import type { ClusterSettings, HostMemory, PlacementRule, VmBalance } from "../t
 
 const REFRESH_MS = 5000;
 
-const demand = ({ kind, hosts }: PlacementRule) => (kind === "only-on" ? `on ${hosts.join(", ") || "hosts that were removed"}` : kind);
+function demand({ kind, hosts, domains, by_domain }: PlacementRule) {
+  if (by_domain) return "in different failure domains";
+  if (domains?.length) return `in ${domains.join(", ")}`;
+  return kind === "only-on" ? `on ${hosts.join(", ") || "hosts that were removed"}` : kind;
+}
+
 const share = (title: string, key: "assigned" | "planned") => {
   const by = (it: HostMemory) => (100 * it[key]) / (it.usable || 1);
   return { title, by, show: (it: HostMemory) => <LoadBar percent={by(it)} label={`memory ${key}`} />, right: true };

@@ -159,21 +159,32 @@ impl<'a> HostIndex<'a> {
         needed: u64,
         counts: impl Fn(&Vm) -> bool,
     ) -> Option<&'a Vm> {
-        let all = &self.kept.get(&host.host)?.added;
-        let rooms = &all[..all.partition_point(|room| counts(room.vm))];
-        let room_of = |keeper: &Vm| {
+        if self.kept.is_empty() {
+            return None;
+        }
+        let rooms_on = |host: HostId| {
+            let all = &self.kept.get(&host)?.added;
+            Some(&all[..all.partition_point(|room| counts(room.vm))]).filter(|rooms| !rooms.is_empty())
+        };
+        let room_of = |keeper: &Vm, host: HostId| {
+            let rooms = rooms_on(host)?;
             rooms.binary_search_by_key(&order(keeper), |room| order(room.vm)).ok().map(|at| rooms[at])
         };
 
-        let kept = rooms.last()?.total_mib - room_of(vm).map_or(0, |room| room.added_mib);
-        if host.free_mib() < needed + kept {
-            return rooms.iter().map(|room| room.vm).find(|keeper| keeper.id != vm.id);
+        if let Some(rooms @ [.., last]) = rooms_on(host.host) {
+            let kept = last.total_mib - room_of(vm, host.host).map_or(0, |room| room.added_mib);
+            if host.free_mib() < needed + kept {
+                return rooms.iter().map(|room| room.vm).find(|keeper| keeper.id != vm.id);
+            }
         }
 
         self.rules.of(vm.id).filter(|bound| matches!(bound.rule.kind, RuleKind::Apart)).find_map(|bound| {
             let own = bound.members[&vm.id];
             let others = bound.members.values().filter(|it| it.through != own.through);
-            others.filter(|it| own.is_strict && it.is_strict).find_map(|it| Some(room_of(it.vm)?.vm))
+            let rivals = others.filter(|it| own.is_strict && it.is_strict);
+            let near = [host.host].into_iter().chain(self.domain_around(bound, host.host));
+            let mut keeping = near.filter(|host| self.kept.contains_key(host));
+            keeping.find_map(|host| rivals.clone().find_map(|it| Some(room_of(it.vm, host)?.vm)))
         })
     }
 }

@@ -4,7 +4,7 @@
 use crate::host_index::HostLoad;
 use crate::{HostIndex, needed_mib};
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::{string::String, vec::Vec};
+use alloc::{string::String, sync::Arc, vec::Vec};
 use holdfast_cluster::{BoundRule, MAX_GROUP_VMS, RuleKind, Vm};
 use holdfast_types::HostId;
 
@@ -21,7 +21,8 @@ pub(crate) struct Position {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Verdict<'a> {
     /// The number of breaches of strict rules, and of other rules. Each VM on this host that should be kept apart counts
-    /// as one breach. So does each list of allowed hosts that lacks this host.
+    /// as one breach. So does each list of allowed hosts that lacks this host. A rule by domain counts each VM in the
+    /// host's domain as well, so VMs that must share a domain still avoid each other's hosts.
     pub breaches: (u32, u32),
     /// The name of a breached strict rule, if there is one.
     pub forbidden_by: Option<&'a str>,
@@ -47,7 +48,7 @@ impl<'a> Verdict<'a> {
 pub(crate) struct Wishes<'a> {
     by_host: BTreeMap<HostId, Verdict<'a>>,
     /// The lists of hosts, each with its rule's name and strictness.
-    limits: Vec<(&'a BTreeSet<HostId>, &'a str, bool)>,
+    limits: Vec<(Arc<BTreeSet<HostId>>, &'a str, bool)>,
     /// The name and strictness of the VM's group.
     pub group: Option<(&'a str, bool)>,
     /// The other members of the VM's group, with their positions.
@@ -104,14 +105,18 @@ impl<'a> HostIndex<'a> {
             // each other.
             let others = bound.members.values().filter(|other| other.through != member.through);
             match &bound.rule.kind {
-                RuleKind::OnlyOn(hosts) => wishes.limits.push((hosts, bound.name, member.is_strict)),
+                RuleKind::OnlyOn(_) => wishes
+                    .limits
+                    .extend(bound.allowed.clone().map(|hosts| (hosts, bound.name, member.is_strict))),
                 RuleKind::Apart => {
                     for other in others {
                         match self.position_of(other.vm) {
                             // A migrating VM counts on both its source and its target.
                             Some(position) => {
                                 let is_strict = member.is_strict && other.is_strict;
-                                for host in position.leaves.into_iter().chain([position.host]) {
+                                let own = position.leaves.into_iter().chain([position.host]);
+                                let near = own.clone().flat_map(|host| self.domain_around(bound, host));
+                                for host in own.chain(near) {
                                     wishes.by_host.entry(host).or_default().breach(bound.name, is_strict);
                                 }
                             }
@@ -123,7 +128,10 @@ impl<'a> HostIndex<'a> {
                                     .filter_map(BoundRule::hosts)
                                     .flatten()
                                     .copied();
-                                for host in listed.chain(self.pinned_host(other.vm)) {
+                                let pinned = self.pinned_host(other.vm);
+                                let near =
+                                    pinned.into_iter().flat_map(|host| self.domain_around(bound, host));
+                                for host in listed.chain(pinned).chain(near) {
                                     wishes.by_host.entry(host).or_default().claims += 1;
                                 }
                             }
@@ -144,6 +152,12 @@ impl<'a> HostIndex<'a> {
             wishes.by_host.entry(at.host).or_default().company += weight;
         }
         wishes
+    }
+
+    /// Returns the hosts that may share a failure domain with `host`, or none if the rule is not by domain.
+    pub(crate) fn domain_around(&self, bound: &BoundRule, host: HostId) -> impl Iterator<Item = HostId> {
+        let all = bound.rule.by_domain.then(|| self.map.hosts.keys().copied()).into_iter().flatten();
+        all.filter(move |other| bound.rule.is_same_place(self.map, host, *other))
     }
 
     /// Returns true if hosts could start VMs, but strict rules keep this VM off all of them, whatever memory they have.

@@ -154,13 +154,15 @@ pub const NETWORK: Kind = Kind {
 
 #[rustfmt::skip]
 pub const RULE: Kind = Kind {
-    name: "rule", path: "/v1/rules", special: Special::None, deletion: None,
+    name: "rule", path: "/v1/rules", special: Special::Rule, deletion: None,
     fields: &[
         ID, CLUSTER, NAME,
         field("kind", Text, Required, "`apart`, `together` or `only-on`.").replaces(),
         field("tags", Set, EMPTY, "The rule binds each VM that has one of these tags."),
         field("vms", Set, EMPTY, "The names of further VMs."),
         field("hosts", Set, EMPTY, "The names of the hosts, for `only-on`."),
+        field("domains", Set, EMPTY, "Failure domains instead of `hosts`."),
+        field("by_domain", Bool, FALSE, "True to keep the VMs in different failure domains, for `apart`.").replaces(),
         field("strict", Bool, FALSE, "True to keep a VM off rather than start it against the rule."),
     ],
 };

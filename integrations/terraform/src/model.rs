@@ -34,6 +34,7 @@ pub enum Special {
     Policy,
     User,
     Grant,
+    Rule,
 }
 
 /// An attribute or a block. Its name is also that of the API's field.

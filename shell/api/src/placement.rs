@@ -43,8 +43,14 @@ pub struct PlacementRule {
     /// Sentences that say why the rule cannot be kept for the virtual machines that have its tags, or leaves some out.
     #[serde(default)]
     pub conflicts: Vec<String>,
-    /// Names of its hosts. Only the kind `only-on` has any.
+    /// Names of its hosts. Only the kind `only-on` has any. If the rule has `domains`, these are their present hosts.
     pub hosts: Vec<String>,
+    /// The failure domains to which a rule of the kind `only-on` limits its virtual machines.
+    #[serde(default)]
+    pub domains: Vec<String>,
+    /// True if a rule of the kind `apart` keeps its virtual machines in different failure domains.
+    #[serde(default)]
+    pub by_domain: bool,
     /// True if a virtual machine stays off rather than start against the rule.
     pub strict: bool,
     /// The virtual machines that break the rule, and what happens next; null if the rule is kept.
@@ -71,6 +77,12 @@ pub struct AddRule {
     /// Names or IDs of the hosts, for the kind `only-on`.
     #[serde(default)]
     pub hosts: Vec<String>,
+    /// Failure domains instead of `hosts`. The rule allows each host while it is in one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub domains: Vec<String>,
+    /// True to keep the virtual machines in different failure domains, for the kind `apart`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_domain: bool,
     /// True to keep a virtual machine off rather than start it against the rule.
     #[serde(default)]
     pub strict: bool,
@@ -97,6 +109,9 @@ pub struct ChangeRule {
     pub remove_tags: Vec<String>,
     /// Hosts that replace the present ones.
     pub hosts: Option<Vec<String>>,
+    /// Failure domains that replace the present ones. A rule has either hosts or domains.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub domains: Option<Vec<String>>,
     /// True to keep a virtual machine off rather than start it against the rule.
     pub strict: Option<bool>,
 }

@@ -50,6 +50,8 @@ fn field(error: &CommandError) -> Option<&'static str> {
         E::BadDevice(_) | E::UplinkTaken { .. } => "uplink",
         E::BadRule { fault: RuleFault::NeedsHosts | RuleFault::TakesNoHosts, .. } => "hosts",
         E::BadRule { fault: RuleFault::VmCount { .. }, .. } => "vms",
+        E::BadRule { fault: RuleFault::NoSuchDomain { .. } | RuleFault::TakesNoDomains, .. } => "domains",
+        E::BadRule { fault: RuleFault::NotByDomain, .. } => "by_domain",
         E::BadVlan(_) => "vlan",
         E::ReservedBridge { .. } => "bridge",
         E::RateOnUserNetwork => "rate",
@@ -258,7 +260,12 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::ReservedBridge { .. } => (Invalid, "name the device below it with `uplink`"),
         E::RateOnUserNetwork => (Invalid, "choose another network, or remove the limit"),
         E::BadRule {
-            fault: RuleFault::VmCount { .. } | RuleFault::NeedsHosts | RuleFault::TakesNoHosts,
+            fault:
+                RuleFault::VmCount { .. }
+                | RuleFault::NeedsHosts
+                | RuleFault::TakesNoHosts
+                | RuleFault::TakesNoDomains
+                | RuleFault::NotByDomain,
             ..
         } => (Invalid, "correct the list; `holdfast rule rm` removes a rule that is no longer needed"),
         E::FormatNotAgreed => {
@@ -267,6 +274,10 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::BreaksRule { .. } => {
             (Conflict, "another VM or the rule has just changed; see `holdfast vm ls`, and try again")
         }
+        E::BadRule { fault: RuleFault::NoSuchDomain { .. } | RuleFault::TooFewDomains { .. }, .. } => (
+            Conflict,
+            "change the rule, or name a host's domain with `holdfast host set HOST --failure-domain NAME`",
+        ),
         E::BadRule { .. } => {
             (Conflict, "choose other VMs or hosts, or change another rule; `holdfast rule ls` lists them")
         }

@@ -57,4 +57,12 @@ fn a_rule_yields_to_a_failure_and_is_mended_and_vms_return_after_maintenance() {
     assert_has(cli(&cluster, &format!("host maintenance off {kept} --return-vms")), "They have returned.");
     assert_eq!(hosts(&cluster), [lost, kept]);
     assert_has(cli(&cluster, "vm rebalance --dry-run"), "No further migration");
+
+    for (host, room) in [(1, "room-a"), (2, "room-b"), (3, "room-b")] {
+        cli(&cluster, &format!("host set {host} --failure-domain {room}"));
+    }
+    assert_has(cli(&cluster, "rule add home --vms dc2 --only-in room-b"), "only-in room-b");
+    assert_has(cli(&cluster, "rule add rooms --apart dc1,dc2 --by-domain"), "apart by domain");
+    until("the VMs are in different rooms", LIMIT, || hosts(&cluster) == [1, kept]);
+    assert_has(cluster.refused(1, &["rule", "set", "home", "--add-domains", "attic"]), "domain attic");
 }

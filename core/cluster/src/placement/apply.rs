@@ -29,6 +29,7 @@ pub(super) fn change_rule(map: &mut ClusterMap, name: String, change: &RuleChang
     let mut rule = Rule { is_strict: change.is_strict.unwrap_or(old.is_strict), ..Rule::clone(old) };
     rule.vms = &(change.vms.as_ref().unwrap_or(&old.vms) | &change.add_vms) - &change.remove_vms;
     rule.tags = &(change.tags.as_ref().unwrap_or(&old.tags) | &change.add_tags) - &change.remove_tags;
+    rule.domains.clone_from(change.domains.as_ref().unwrap_or(&old.domains));
     if rule.vms != old.vms {
         let kept = map.vms.values().chain(map.bin.values().filter_map(|entry| entry.vm.as_ref()));
         rule.vms = BTreeSet::from_iter(kept.map(|vm| vm.history).filter(|vm| rule.vms.contains(vm)));
@@ -44,6 +45,9 @@ pub(super) fn change_rule(map: &mut ClusterMap, name: String, change: &RuleChang
 fn store(map: &mut ClusterMap, name: String, rule: Growing<Rule>) -> Outcome {
     if let RuleKind::OnlyOn(hosts) = &rule.kind {
         hosts.iter().try_for_each(|host| map.check_not_tie_breaker(*host))?;
+    }
+    if let Err(fault) = contradictions::check_domains(map, &rule, &name) {
+        return Err(CommandError::BadRule { name, fault });
     }
     check_limit("tags in a rule", rule.tags.len().saturating_sub(1), MAX_TAGS)?;
     for tag in &rule.tags {

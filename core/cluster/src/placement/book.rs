@@ -5,7 +5,7 @@
 use super::selection::{self, Selection};
 use crate::{ClusterMap, CommandError, Rule, RuleKind, Vm};
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::{string::String, vec::Vec};
+use alloc::{string::String, sync::Arc, vec::Vec};
 use holdfast_types::{Growing, HostId, VmId};
 
 /// All rules, with an index from each VM to its rules.
@@ -25,6 +25,8 @@ pub struct BoundRule<'a> {
     pub members: BTreeMap<VmId, RuleMember<'a>>,
     /// The VMs that have one of the rule's tags, but that it cannot take.
     pub left_out: Vec<&'a Vm>,
+    /// The hosts to which the rule limits its VMs, if it does: those that it names, or those now in its domains.
+    pub allowed: Option<Arc<BTreeSet<HostId>>>,
 }
 
 /// A VM that a rule binds.
@@ -44,16 +46,16 @@ impl<'a> RuleBook<'a> {
         }
         let mut selections = selection::by_name(map, &map.rules);
         selection::add_tagged(map, &mut selections);
-        Self::bind(selections)
+        Self::bind(map, selections)
     }
 
     /// Returns the book of `rules` as it would be if no VM had a tag.
     pub(super) fn without_tags(map: &'a ClusterMap, rules: &'a BTreeMap<String, Growing<Rule>>) -> Self {
-        Self::bind(selection::by_name(map, rules))
+        Self::bind(map, selection::by_name(map, rules))
     }
 
     /// Extends each rule to the groups of its VMs, and indexes the rules by VM.
-    fn bind(selections: Vec<Selection<'a>>) -> Self {
+    fn bind(map: &ClusterMap, selections: Vec<Selection<'a>>) -> Self {
         let groups = selection::groups(&selections);
         let mut book = Self::default();
         for Selection { name, rule, vms, left_out } in &selections {
@@ -73,7 +75,8 @@ impl<'a> RuleBook<'a> {
             }
 
             book.bonds.extend(members.keys().map(|vm| (*vm, book.rules.len())));
-            book.rules.push(BoundRule { name, rule, members, left_out: left_out.clone() });
+            let allowed = allowed_hosts(map, rule).map(Arc::new);
+            book.rules.push(BoundRule { name, rule, members, left_out: left_out.clone(), allowed });
         }
 
         book.bonds.sort_unstable();
@@ -104,30 +107,46 @@ impl<'a> BoundRule<'a> {
     }
 
     /// Returns the hosts to which the rule limits its VMs, if it does.
-    pub fn hosts(&self) -> Option<&'a BTreeSet<HostId>> {
-        if let RuleKind::OnlyOn(hosts) = &self.rule.kind { Some(hosts) } else { None }
+    pub fn hosts(&self) -> Option<&BTreeSet<HostId>> {
+        self.allowed.as_deref()
     }
 
     /// Returns the running VMs that violate the rule, by host. VMs on a host that is down do not count.
     pub fn offenders(&self, map: &ClusterMap) -> BTreeMap<HostId, Vec<&'a Vm>> {
-        self.offenders_at(|vm| live_host(map, vm))
+        self.offenders_at(map, |vm| live_host(map, vm))
     }
 
-    fn offenders_at(&self, host_of: impl Fn(&Vm) -> Option<HostId>) -> BTreeMap<HostId, Vec<&'a Vm>> {
+    fn offenders_at(
+        &self,
+        map: &ClusterMap,
+        host_of: impl Fn(&Vm) -> Option<HostId>,
+    ) -> BTreeMap<HostId, Vec<&'a Vm>> {
         let mut by_host: BTreeMap<HostId, Vec<&Vm>> = BTreeMap::new();
         for vm in self.vms() {
             if let Some(host) = host_of(vm) {
                 by_host.entry(host).or_default().push(vm);
             }
         }
-        let is_split = by_host.len() > 1;
+        let used = Vec::from_iter(by_host.keys().copied());
+        let has_neighbour = |host: HostId| {
+            used.iter().any(|other| *other != host && self.rule.is_same_place(map, host, *other))
+        };
         by_host.retain(|host, vms| match &self.rule.kind {
-            RuleKind::Apart => vms.len() > 1,
-            RuleKind::Together => is_split,
-            RuleKind::OnlyOn(hosts) => !hosts.contains(host),
+            RuleKind::Apart => vms.len() > 1 || has_neighbour(*host),
+            RuleKind::Together => used.len() > 1,
+            RuleKind::OnlyOn(_) => self.hosts().is_some_and(|hosts| !hosts.contains(host)),
         });
         by_host
     }
+}
+
+fn allowed_hosts(map: &ClusterMap, rule: &Rule) -> Option<BTreeSet<HostId>> {
+    let RuleKind::OnlyOn(named) = &rule.kind else { return None };
+    if rule.domains.is_empty() {
+        return Some(named.clone());
+    }
+    let is_inside = |host: &HostId| map.domain_name(*host).is_some_and(|it| rule.domains.contains(it));
+    Some(map.working_hosts().map(|host| host.id).filter(is_inside).collect())
 }
 
 fn live_host(map: &ClusterMap, vm: &Vm) -> Option<HostId> {
@@ -143,21 +162,26 @@ fn migration_target(vm: &Vm) -> Option<HostId> {
 impl ClusterMap {
     /// Refuses a migration that breaks a strict rule, because it was planned on an older map.
     pub(crate) fn check_rules_of_migration(&self, vm: &Vm, host: HostId) -> Result<(), CommandError> {
-        self.check_arrival(vm, host, |kind, other| match kind {
+        self.check_arrival(vm, host, |rule, other| match rule.kind {
             // A group moves one VM at a time, so only its targets must agree.
             RuleKind::Together => migration_target(other),
-            RuleKind::Apart | RuleKind::OnlyOn(_) => other.hosts().find(|at| *at == host),
+            RuleKind::Apart | RuleKind::OnlyOn(_) => {
+                other.hosts().find(|at| rule.is_same_place(self, *at, host))
+            }
         })
     }
 
     /// Refuses a start that would break a strict rule together with a running migration. Two starts cannot conflict,
     /// because one leader plans both.
     pub(crate) fn check_rules_of_start(&self, vm: &Vm, host: HostId) -> Result<(), CommandError> {
-        let arrival = |other: &Vm| migration_target(other).filter(|to| *to == host);
-        if !self.has_strict_rule(vm) || self.vms.values().all(|other| arrival(other).is_none()) {
+        let arrival = |rule: &Rule, other: &Vm| {
+            migration_target(other).filter(|to| rule.is_same_place(self, *to, host))
+        };
+        let mut strict = self.rules.values().filter(|rule| rule.is_strict && rule.selects(vm));
+        if !strict.any(|rule| self.vms.values().any(|other| arrival(rule, other).is_some())) {
             return Ok(());
         }
-        self.check_arrival(vm, host, |_, other| arrival(other))
+        self.check_arrival(vm, host, arrival)
     }
 
     fn has_strict_rule(&self, vm: &Vm) -> bool {
@@ -168,16 +192,16 @@ impl ClusterMap {
         &self,
         vm: &Vm,
         host: HostId,
-        host_of: impl Fn(&RuleKind, &Vm) -> Option<HostId>,
+        host_of: impl Fn(&Rule, &Vm) -> Option<HostId>,
     ) -> Result<(), CommandError> {
         if !self.has_strict_rule(vm) {
             return Ok(());
         }
         let book = RuleBook::new(self);
         for bound in book.of(vm.id).filter(|it| it.rule.is_strict && it.members[&vm.id].through == vm.id) {
-            let offenders = bound.offenders_at(|other| match other.id == vm.id {
+            let offenders = bound.offenders_at(self, |other| match other.id == vm.id {
                 true => Some(host),
-                false => live_host(self, other).and(host_of(&bound.rule.kind, other)),
+                false => live_host(self, other).and(host_of(bound.rule, other)),
             });
             if offenders.contains_key(&host) {
                 let name = vm.name.clone();

@@ -49,8 +49,12 @@ pub enum PlacementCommand {
 impl PlacementCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
-            Self::AddRule { rule, .. } if !rule.tags.is_empty() => Handling::idempotent(Format::V0_2),
-            Self::ChangeRule { change, .. } if change.has_tags() => Handling::idempotent(Format::V0_2),
+            Self::AddRule { rule, .. } if !rule.tags.is_empty() || rule.uses_domains() => {
+                Handling::idempotent(Format::V0_2)
+            }
+            Self::ChangeRule { change, .. } if change.has_tags() || change.domains.is_some() => {
+                Handling::idempotent(Format::V0_2)
+            }
             Self::AddRule { .. }
             | Self::ChangeRule { .. }
             | Self::SetAutomatic { .. }

@@ -4,7 +4,7 @@
 //! Each rule that keeps VMs apart is checked by itself. Checking several at once would be graph colouring.
 //!
 //! Only the VMs that rules name can cause a refusal. Those with a rule's tag come and go, so their contradictions are
-//! reported instead (docs/decisions/0172).
+//! reported instead (docs/decisions/0172). So are those that arise when a host changes its failure domain.
 
 use crate::{
     BoundRule, ClusterMap, MAX_APART_VMS, MAX_GROUP_VMS, MAX_RULE_MEMBERS, Rule, RuleBook, RuleKind, Vm,
@@ -34,6 +34,31 @@ pub enum RuleFault {
         "rule {apart} would keep {vms} VMs apart, but the hosts on which they may run suffice for {hosts}"
     )]
     TooFewHosts { apart: String, vms: usize, hosts: usize },
+    #[error(
+        "rule {apart} would keep {vms} VMs in different failure domains, but the domains in which they may run suffice \
+         for {domains}"
+    )]
+    TooFewDomains { apart: String, vms: usize, domains: usize },
+    #[error("no host that can run VMs is in the failure domain {domain}")]
+    NoSuchDomain { domain: String },
+    #[error("only a rule of the kind only-on has failure domains, and it then names no hosts")]
+    TakesNoDomains,
+    #[error("only a rule of the kind apart can be by domain")]
+    NotByDomain,
+}
+
+/// Checks that the rule's kind allows its use of failure domains, and that the domains which it newly names exist.
+pub(super) fn check_domains(map: &ClusterMap, rule: &Rule, name: &str) -> Result<(), RuleFault> {
+    if rule.by_domain && rule.kind != RuleKind::Apart {
+        return Err(RuleFault::NotByDomain);
+    }
+    if !rule.domains.is_empty() && rule.kind != RuleKind::OnlyOn(BTreeSet::new()) {
+        return Err(RuleFault::TakesNoDomains);
+    }
+
+    let is_new = |domain: &&String| map.rules.get(name).is_none_or(|old| !old.domains.contains(*domain));
+    let unknown = rule.domains.iter().filter(is_new).find(|it| !map.domains_for_vms().contains(it.as_str()));
+    unknown.map_or(Ok(()), |domain| Err(RuleFault::NoSuchDomain { domain: domain.clone() }))
 }
 
 /// Checks the rule `name`, and those that share a VM with it.
@@ -46,7 +71,9 @@ pub(super) fn check(
     let (min, max) = match &rules[name].kind {
         RuleKind::Apart => (2, MAX_APART_VMS),
         RuleKind::Together => (2, MAX_GROUP_VMS),
-        RuleKind::OnlyOn(hosts) if hosts.is_disjoint(&working) => return Err(RuleFault::NeedsHosts),
+        RuleKind::OnlyOn(hosts) if hosts.is_disjoint(&working) && rules[name].domains.is_empty() => {
+            return Err(RuleFault::NeedsHosts);
+        }
         RuleKind::OnlyOn(_) => (1, MAX_RULE_MEMBERS),
     };
     let given = rules[name].vms.len();
@@ -62,11 +89,11 @@ pub(super) fn check(
 }
 
 impl RuleBook<'_> {
-    /// Returns sentences that say why a rule cannot be kept for the VMs with its tags, or leaves some of them out.
+    /// Returns sentences that say why a rule cannot be kept with the present tags and domains, or leaves VMs out.
     pub fn conflicts(&self, map: &ClusterMap, bound: &BoundRule) -> Vec<String> {
         let name = bound.name;
         let mut conflicts = Vec::new();
-        if !bound.rule.tags.is_empty()
+        if (!bound.rule.tags.is_empty() || bound.rule.uses_domains())
             && let Err(fault) = check_members(map, self, bound)
         {
             let effect = if bound.rule.is_strict { "VMs may stay off" } else { "It will stay broken" };
@@ -134,30 +161,44 @@ fn check_members(map: &ClusterMap, book: &RuleBook, checked: &BoundRule) -> Resu
             }
         }
 
-        // Each VM of a keep-apart rule needs a host of its own. `seat` finds one, and moves other VMs if necessary.
+        // Each VM of a keep-apart rule needs a host of its own, or a domain.
         let choices = Vec::from_iter(bound.vms().map(allowed_hosts));
-        let mut taken = BTreeMap::new();
-        let hosts =
-            (0..choices.len()).filter(|vm| seat(*vm, &choices, &mut taken, &mut BTreeSet::new())).count();
-        if hosts < choices.len() {
-            return Err(RuleFault::TooFewHosts { apart: apart_name.into(), vms: choices.len(), hosts });
+        let vms = choices.len();
+        if bound.rule.by_domain && vms > 1 {
+            let domains_of =
+                |hosts: &Vec<HostId>| Vec::from_iter(hosts.iter().filter_map(|it| map.domain_name(*it)));
+            let domains = count_seated(&Vec::from_iter(choices.iter().map(domains_of)));
+            if domains < vms {
+                return Err(RuleFault::TooFewDomains { apart: apart_name.into(), vms, domains });
+            }
+        }
+
+        let hosts = count_seated(&choices);
+        if hosts < vms {
+            return Err(RuleFault::TooFewHosts { apart: apart_name.into(), vms, hosts });
         }
     }
     Ok(())
 }
 
-/// Assigns a VM a host of its own, and reassigns other VMs if necessary (Kuhn's matching algorithm).
-fn seat(
+/// Returns the number of VMs that can have a place of their own, given the choices of each.
+fn count_seated<Place: Copy + Ord>(choices: &[Vec<Place>]) -> usize {
+    let mut taken = BTreeMap::new();
+    (0..choices.len()).filter(|vm| seat(*vm, choices, &mut taken, &mut BTreeSet::new())).count()
+}
+
+/// Assigns a VM a place of its own, and reassigns other VMs if necessary (Kuhn's matching algorithm).
+fn seat<Place: Copy + Ord>(
     vm: usize,
-    choices: &[Vec<HostId>],
-    taken: &mut BTreeMap<HostId, usize>,
-    tried: &mut BTreeSet<HostId>,
+    choices: &[Vec<Place>],
+    taken: &mut BTreeMap<Place, usize>,
+    tried: &mut BTreeSet<Place>,
 ) -> bool {
-    for host in &choices[vm] {
-        if tried.insert(*host)
-            && taken.get(host).copied().is_none_or(|other| seat(other, choices, taken, tried))
+    for place in &choices[vm] {
+        if tried.insert(*place)
+            && taken.get(place).copied().is_none_or(|other| seat(other, choices, taken, tried))
         {
-            taken.insert(*host, vm);
+            taken.insert(*place, vm);
             return true;
         }
     }

@@ -17,12 +17,27 @@ pub struct Rule {
     pub is_strict: bool,
     /// The rule also selects VMs while they have one of these tags. [`crate::RuleBook`] knows which ones it binds.
     pub tags: BTreeSet<String>,
+    /// True if a rule of the kind [`RuleKind::Apart`] keeps its VMs in different failure domains.
+    pub by_domain: bool,
+    /// The failure domains whose hosts a rule of the kind [`RuleKind::OnlyOn`] allows. Its own list is then empty.
+    pub domains: BTreeSet<String>,
 }
 
 impl Rule {
     /// Returns true if the rule names the VM, or one of its tags.
     pub fn selects(&self, vm: &crate::Vm) -> bool {
         self.vms.contains(&vm.history) || !self.tags.is_disjoint(&vm.labels.tags)
+    }
+
+    /// Returns true if the rule's meaning changes with the hosts' failure domains (docs/decisions/0183).
+    pub fn uses_domains(&self) -> bool {
+        self.by_domain || !self.domains.is_empty()
+    }
+
+    /// Returns true if two hosts are the same place for this rule. A host without a domain may stand in any.
+    pub fn is_same_place(&self, map: &crate::ClusterMap, one: HostId, other: HostId) -> bool {
+        let differ = || map.domain_name(one).zip(map.domain_name(other)).is_some_and(|(a, b)| a != b);
+        one == other || self.by_domain && !differ()
     }
 }
 
@@ -49,6 +64,7 @@ pub struct RuleChange {
     pub tags: Option<BTreeSet<String>>,
     pub add_tags: BTreeSet<String>,
     pub remove_tags: BTreeSet<String>,
+    pub domains: Option<BTreeSet<String>>,
 }
 
 impl RuleChange {
@@ -101,6 +117,16 @@ impl crate::Vm {
 }
 
 impl crate::ClusterMap {
+    /// Returns the name of a host's failure domain, even if the cluster does not spread its copies over domains.
+    pub(super) fn domain_name(&self, host: HostId) -> Option<&str> {
+        self.hosts.get(&host)?.failure_domain.as_deref()
+    }
+
+    /// Returns the names of the failure domains that have a host for VMs.
+    pub fn domains_for_vms(&self) -> BTreeSet<&str> {
+        self.working_hosts().filter_map(|host| host.failure_domain.as_deref()).collect()
+    }
+
     /// Returns true while a rebalancing or a recall has not ended.
     pub fn has_requested_moves(&self) -> bool {
         self.vm_balancing.is_requested || self.real_vms().any(|vm| vm.recalled_to().is_some())

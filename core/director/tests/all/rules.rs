@@ -77,6 +77,38 @@ impl Rig {
         self
     }
 
+    /// Puts each host into the domain that a letter names. A space stands for none.
+    fn domains(mut self, letters: &str) -> Self {
+        for (letter, host) in letters.chars().zip((1..).map(HostId)) {
+            let name = (letter != ' ').then(|| letter.to_string());
+            must_apply(&mut self.map, Command::Host(HostCommand::SetFailureDomain { host, name }));
+        }
+        self
+    }
+
+    /// Adds a rule that keeps the VMs in the domains `only_in`, or else in different domains.
+    fn domain_rule(mut self, only_in: &str, vms: &str, is_strict: bool) -> Result<Self, String> {
+        let rule = Rule {
+            kind: if only_in.is_empty() { Apart } else { only_on(&[]) },
+            vms: vms.chars().map(|name| self.vm(name).history).collect(),
+            is_strict,
+            by_domain: only_in.is_empty(),
+            domains: only_in.chars().map(String::from).collect(),
+            ..Rule::default()
+        };
+        let name = format!("r{}", self.map.rules.len());
+        let add = Command::Placement(PlacementCommand::AddRule { name, rule: rule.into() });
+        assert!(!add.is_allowed_in(Format::FIRST));
+        apply(&mut self.map, add).map_err(|error| error.to_string())?;
+        Ok(self)
+    }
+
+    /// Returns the domain of each running VM, in the order of their creation.
+    fn rooms(&self) -> String {
+        let hosts = self.map.vms.values().filter_map(|vm| Some(&self.map.hosts[&vm.run?.host]));
+        hosts.map(|host| host.failure_domain.as_deref().unwrap_or(" ")).collect()
+    }
+
     pub fn tag(mut self, vms: &str, tag: &str) -> Self {
         for name in vms.chars() {
             let labels = LabelChange { add_tags: vec![tag.into()], ..LabelChange::default() }.into();
@@ -366,4 +398,73 @@ fn tags_in_rules_and_changes_of_networks_wait_for_the_upgrade() {
     }
     let failure = TaskCommand::failure(Format::FIRST, TaskId(1), "no".into(), "no-space", CLOCK);
     assert!(Command::Task(failure).is_allowed_in(Format::FIRST));
+}
+
+#[test]
+fn rules_by_domain_decide_starts_and_moves_and_follow_the_names() {
+    for (layout, waiting, domains, only_in, expected) in [
+        ("|||", "ab", "xxyy", "", ["xy", "yx"]),
+        ("a|b||", "", "xxyy", "", ["xy", "yx"]),
+        ("a|||b", "", "xxy ", "", ["xy", "xy"]),
+        ("|||", "ab", "xxyy", "x", ["xx", "xx"]),
+        ("a|b||", "", "xxyy", "y", ["yy", "yy"]),
+    ] {
+        for is_strict in [false, true] {
+            let mut rig =
+                Rig::new(layout, waiting).domains(domains).domain_rule(only_in, "ab", is_strict).unwrap();
+            rig.run(300);
+            assert!(expected.contains(&rig.rooms().as_str()), "{layout} {only_in}: {}", rig.rooms());
+        }
+    }
+
+    let mut rig = Rig::new("a||", "").domains("xyz").domain_rule("x", "a", true).unwrap().domains("yxz");
+    assert_eq!(rig.run(300), "|a|");
+    let rig = rig.domains("yyz");
+    let book = RuleBook::new(&rig.map);
+    assert!(book.conflicts(&rig.map, &book.rules[0])[0].contains("would leave no host"));
+}
+
+#[test]
+fn a_preference_yields_to_a_lost_domain_and_is_mended_after_its_return() {
+    for (only_in, layout, kept) in [("", "a||b||", "xy"), ("x", "a|b|||", "xx")] {
+        let mut rig = Rig::new(layout, "").domains("xxyyy").domain_rule(only_in, "ab", false).unwrap();
+        rig.dead = vec![1, 2];
+        let during = rig.run(300);
+        assert_eq!(rig.rooms(), "yy");
+        assert!(!only_in.is_empty() || !during.contains("ab"), "they still avoid each other's host");
+        assert!(!RuleBook::new(&rig.map).rules[0].offenders(&rig.map).is_empty());
+
+        rig.dead.clear();
+        rig.run(300);
+        assert!([kept, "yx"].contains(&rig.rooms().as_str()), "{}", rig.rooms());
+        assert!(RuleBook::new(&rig.map).rules[0].offenders(&rig.map).is_empty());
+    }
+}
+
+#[test]
+fn a_strict_rule_by_domain_limits_migrations_failovers_and_maintenance() {
+    let mut rig = Rig::new("a||b|", "").domains("xxyy").domain_rule("", "ab", true).unwrap();
+    assert_eq!([rig.obstacle('a', 2), rig.obstacle('a', 4)], [None, Some(Obstacle::Rule("r0".into()))]);
+    assert_eq!(rig.what_if(1), [(Ok(HostId(2)), None)]);
+    let stale: Command = command(&rig.map, rig.vm('a'), HostId(4), CLOCK).unwrap();
+    assert!(matches!(apply(&mut rig.map, stale), Err(CommandError::BreaksRule { .. })));
+
+    rig.maintain(1, true);
+    assert_eq!(rig.run(60), "|a|b|");
+    rig.maintain(2, true);
+    assert_eq!(rig.run(60), "|a|b|");
+}
+
+#[test]
+fn a_rule_needs_its_domains() {
+    for (domains, only_in, vms, words) in [
+        ("xxy", "", "abc", "suffice for 2"),
+        ("x  ", "", "ab", "suffice for 1"),
+        ("xxy", "xz", "a", "failure domain z"),
+    ] {
+        let error = Rig::new("||", "abc").domains(domains).domain_rule(only_in, vms, false).err().unwrap();
+        assert!(error.contains(words), "{error}");
+    }
+    let both_in_x = Rig::new("||", "ab").domains("xxy").domain_rule("x", "ab", false).unwrap();
+    assert!(both_in_x.domain_rule("", "ab", false).err().unwrap().contains("suffice for 1"));
 }

@@ -52,6 +52,8 @@ fn shown(map: &ClusterMap, plan: &Plan, book: &RuleBook, bound: &BoundRule) -> P
         members: sorted_names(bound.vms()),
         conflicts: book.conflicts(map, bound),
         hosts: hosts.map(|host| map.host_name(*host)).collect(),
+        domains: bound.rule.domains.iter().cloned().collect(),
+        by_domain: bound.rule.by_domain,
         strict: bound.rule.is_strict,
         broken: plan.describe_breach(bound, unix_seconds()),
         warnings: Vec::new(),
@@ -132,7 +134,7 @@ impl Context {
 
     async fn add_rule(
         self,
-        AddRule { name, kind, vms, tags, hosts, strict }: AddRule,
+        AddRule { name, kind, vms, tags, hosts, domains, by_domain, strict }: AddRule,
     ) -> Result<PlacementRule, ApiError> {
         let map = self.newest_map().await;
         let kind = match kind {
@@ -144,7 +146,10 @@ impl Context {
             api::RuleKind::Together => RuleKind::Together,
         };
         let tags = tags.into_iter().collect();
-        let rule = Rule { kind, vms: members(&map, &vms, "vms")?, is_strict: strict, tags }.into();
+        let domains = domains.into_iter().collect();
+        let rule =
+            Rule { kind, vms: members(&map, &vms, "vms")?, is_strict: strict, tags, by_domain, domains }
+                .into();
         self.save_rule(&name, PlacementCommand::AddRule { name: name.clone(), rule }).await
     }
 
@@ -162,6 +167,7 @@ impl Context {
             add_vms: members(&map, &request.add_vms, "add_vms")?,
             remove_vms: members(&map, &request.remove_vms, "remove_vms")?,
             hosts: request.hosts.map(|hosts| self.hosts_of_rule(&hosts)).transpose()?,
+            domains: request.domains.map(BTreeSet::from_iter),
             is_strict: request.strict,
             tags: request.tags.map(BTreeSet::from_iter),
             add_tags: request.add_tags.into_iter().collect(),
@@ -185,6 +191,8 @@ impl Context {
         let tagged = rule.tags.iter().map(|tag| format!("the VMs with the tag {tag}"));
         let vms = name_some(tagged.chain(rule.vms.iter().cloned()), MAX_SHOWN);
         let demand = match rule.kind {
+            _ if rule.by_domain => format!("{vms} in different failure domains"),
+            _ if !rule.domains.is_empty() => format!("{vms} in {}", name_some(&rule.domains, MAX_SHOWN)),
             api::RuleKind::Apart => format!("{vms} apart"),
             api::RuleKind::Together => format!("{vms} together"),
             api::RuleKind::OnlyOn => format!("{vms} on {}", name_some(&rule.hosts, MAX_SHOWN)),

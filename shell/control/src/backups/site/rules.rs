@@ -26,12 +26,17 @@ struct StoredRule {
     strict: bool,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     tags: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    by_domain: bool,
+    /// If there are any, `hosts` has their hosts, which only version 0.1 uses.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    domains: BTreeSet<String>,
 }
 
 impl Placement {
     pub fn of(map: &ClusterMap) -> Self {
         let rules = RuleBook::new(map).rules.into_iter().map(|bound| {
-            let Rule { kind, vms: _, is_strict, tags } = bound.rule;
+            let Rule { kind, vms: _, is_strict, tags, by_domain, domains } = bound.rule;
             StoredRule {
                 name: bound.name.into(),
                 kind: rule_kind(kind),
@@ -39,6 +44,8 @@ impl Placement {
                 hosts: bound.hosts().into_iter().flatten().map(|host| map.host_name(*host)).collect(),
                 strict: *is_strict,
                 tags: tags.clone(),
+                by_domain: *by_domain,
+                domains: domains.clone(),
             }
         });
 
@@ -71,12 +78,27 @@ impl StoredRule {
     fn plan(&self, planner: &mut Planner<'_>) {
         let name = &self.name;
         let map = &planner.map;
-        let missing =
-            Vec::from_iter(self.hosts.iter().filter(|host| map.host_named(host).is_none()).cloned());
+        let known = map.domains_for_vms();
+        let (domains, unknown): (BTreeSet<_>, _) =
+            self.domains.iter().cloned().partition(|it| known.contains(it.as_str()));
+        let (places, missing) = match self.domains.is_empty() {
+            true => (
+                "hosts",
+                Vec::from_iter(self.hosts.iter().filter(|host| map.host_named(host).is_none()).cloned()),
+            ),
+            false => ("failure domains", Vec::from_iter(unknown)),
+        };
         let hosts = BTreeSet::from_iter(self.hosts.iter().filter_map(|host| Some(map.host_named(host)?.id)));
 
         // `demand` words the rule for the warning below. VMs that must be kept apart need a host each.
         let (kind, demand, fits) = match self.kind {
+            api::RuleKind::Apart if self.by_domain => {
+                (RuleKind::Apart, "in different failure domains".into(), self.vms.len() <= known.len())
+            }
+            api::RuleKind::OnlyOn if !self.domains.is_empty() => {
+                let names = some_names(&Vec::from_iter(self.domains.iter().cloned()));
+                (RuleKind::OnlyOn(BTreeSet::new()), format!("in {names}"), true)
+            }
             api::RuleKind::Apart => {
                 (RuleKind::Apart, "apart".into(), self.vms.len() <= map.working_hosts().count())
             }
@@ -88,7 +110,14 @@ impl StoredRule {
 
         // A rule identifies its VMs by their history IDs, which the description has in hexadecimal.
         let vms = self.vms.values().filter_map(|history| u128::from_str_radix(history, 16).ok()).collect();
-        let rule = Rule { kind, vms, is_strict: self.strict, tags: self.tags.clone() };
+        let rule = Rule {
+            kind,
+            vms,
+            is_strict: self.strict,
+            tags: self.tags.clone(),
+            by_domain: self.by_domain,
+            domains,
+        };
 
         if let Some(here) = map.rules.get(name) {
             if **here != rule {
@@ -102,7 +131,7 @@ impl StoredRule {
         if fits && command.is_allowed_in(map.format) && apply(&mut map.clone(), command.clone()).is_ok() {
             if planner.set_once(format!("rule {name}"), command) && !missing.is_empty() {
                 planner.warn(format!(
-                    "Rule {name} loses the hosts that this cluster lacks: {}. `holdfast rule set` adds others.",
+                    "Rule {name} loses the {places} that this cluster lacks: {}. `holdfast rule set` adds others.",
                     some_names(&missing)
                 ));
             }
