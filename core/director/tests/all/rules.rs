@@ -426,9 +426,9 @@ fn rules_by_domain_decide_starts_and_moves_and_follow_the_names() {
 
 #[test]
 fn a_preference_yields_to_a_lost_domain_and_is_mended_after_its_return() {
-    for (only_in, layout, kept) in [("", "a||b||", "xy"), ("x", "a|b|||", "xx")] {
-        let mut rig = Rig::new(layout, "").domains("xxyyy").domain_rule(only_in, "ab", false).unwrap();
-        rig.dead = vec![1, 2];
+    for (only_in, layout, kept) in [("", "a|b||", "xy"), ("x", "ab|||", "xx")] {
+        let mut rig = Rig::new(layout, "").domains("xyyy").domain_rule(only_in, "ab", false).unwrap();
+        rig.dead = vec![1];
         let during = rig.run(300);
         assert_eq!(rig.rooms(), "yy");
         assert!(!only_in.is_empty() || !during.contains("ab"), "they still avoid each other's host");
