@@ -82,9 +82,9 @@ async fn view(session: &Session<'_>, kind: &Kind, prior: &Value, mut object: Val
         }
         // The API also names the bridge that Holdfast has created on an uplink.
         Special::Network if !object["uplink"].is_null() => object["bridge"] = Value::Null,
-        // Terraform reserves the name `provider`.
         // The hosts of a rule's domains are not configured.
         Special::Rule if object["domains"][0].is_string() => object["hosts"] = Value::Array(Vec::new()),
+        // Terraform reserves the name `provider`.
         Special::Grant => object["login_provider"] = object["provider"].take(),
         _ => {}
     }
