@@ -4,12 +4,14 @@
 //! learner, while the old copy stays in the in-sync set S. On the same host, the new copy then takes the old
 //! one's place in a single grant. On another host, it is added first, and a second grant drops the old copy.
 //! S therefore never shrinks below the volume's number of copies, and never lists a host twice. The same steps
-//! remove the surplus members of a volume whose number of copies was lowered.
+//! remove the surplus members of a volume whose number of copies was lowered. Within a failure domain, a move takes a
+//! single grant too ([`crate::segments::exchange`]).
 //!
 //! The map records only which disks are evacuating, and which copies move for balance. Every step follows from
 //! the segment's current state, so a move survives faults, a new leader and a cancellation.
 
 use crate::pools::spreading::crowded_out;
+use crate::segments::exchange;
 use crate::{ClusterMap, CopyCommand, CopyCondition, DiskState, HostState, SingleCommand};
 use alloc::vec::Vec;
 use holdfast_placement::Spread;
@@ -29,19 +31,33 @@ fn is_leaving(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
     map.is_evacuating(copy.disk) || map.balancing.get(&info.key.segment) == Some(&copy.disk)
 }
 
-/// Returns true if the in-sync set lacks a copy, or if `learner` relieves a copy that is leaving the set. A learner
-/// that may hold wrong data never joins.
-pub(crate) fn may_join(map: &ClusterMap, info: &SegmentInfo, learner: &ReplicaRef) -> bool {
-    if map.differences.get(&info.key.segment).is_some_and(|difference| difference.taints(map, info, learner))
-    {
-        return false;
-    }
+pub(crate) fn relieves(
+    map: &ClusterMap,
+    info: &SegmentInfo,
+    learner: &ReplicaRef,
+    copy: &ReplicaRef,
+) -> bool {
+    is_leaving(map, info, copy) && !is_leaving(map, info, learner)
+}
+
+/// Returns true if the in-sync set lacks a copy, or if `learner` relieves a copy that is leaving the set.
+pub(crate) fn is_needed(map: &ClusterMap, info: &SegmentInfo, learner: &ReplicaRef) -> bool {
     let set = &info.active.set;
-    let relieves = |copy: &ReplicaRef| is_leaving(map, info, copy) && !is_leaving(map, info, learner);
+    let is_relieved = |copy: &ReplicaRef| relieves(map, info, learner, copy);
     match set.iter().find(|copy| copy.host == learner.host) {
-        Some(on_same_host) => relieves(on_same_host),
-        None => set.len() < wanted_copies(map, info) || set.iter().any(relieves),
+        Some(on_same_host) => is_relieved(on_same_host),
+        None => set.len() < wanted_copies(map, info) || set.iter().any(is_relieved),
     }
+}
+
+/// Returns true if the learner may hold wrong data. It then never joins the in-sync set.
+pub(crate) fn is_tainted(map: &ClusterMap, info: &SegmentInfo, learner: &ReplicaRef) -> bool {
+    map.differences.get(&info.key.segment).is_some_and(|difference| difference.taints(map, info, learner))
+}
+
+/// Returns true if the in-sync set has a place for the learner.
+fn may_join(map: &ClusterMap, info: &SegmentInfo, learner: &ReplicaRef) -> bool {
+    !is_tainted(map, info, learner) && exchange::can_join_alone(map, info, learner)
 }
 
 /// Returns true if the segment keeps enough members without `copy`, all on different hosts. The copy must be
@@ -71,17 +87,10 @@ pub(crate) fn finish_move(
         let is_optional = map.balancing.contains_key(&info.key.segment);
         info.active.set.len() >= wanted_copies(map, info) && (is_full || is_optional && !map.reachable(m))
     };
-    // The extra member must not stand in for a lost copy in another failure domain if its own has no place left.
-    let is_needed = |m: &ReplicaRef| {
-        let wanted = wanted_copies(map, info);
-        let others = info.members.iter().filter(|other| *other != m).map(|other| other.host);
-        let all = info.members.iter().map(|member| member.host);
-        info.active.set.len() < wanted
-            && spread.places(wanted, others) < spread.places(wanted, all).min(wanted)
-    };
     // Try the newest member first, because it is likely to hold the least data.
-    let mut dispensable = info.members.iter().rev().filter(|m| is_dispensable(map, info, m));
-    match dispensable.find(|m| is_lost(m) && !is_needed(m) || is_abandoned(m) || !may_join(map, info, m)) {
+    let may_go = |m: &&ReplicaRef| is_dispensable(map, info, m) && !exchange::keeps_spread(map, info, m);
+    let mut dispensable = info.members.iter().rev().filter(may_go);
+    match dispensable.find(|m| is_lost(m) || is_abandoned(m) || !may_join(map, info, m)) {
         Some(copy) => Some(SingleCommand::Copy(CopyCommand::Remove {
             segment: info.key,
             expect: info.granted.epoch,

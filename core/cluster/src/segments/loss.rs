@@ -60,11 +60,13 @@ pub fn losses_without(map: &ClusterMap, hosts: &BTreeSet<HostId>) -> Vec<Loss> {
     })
 }
 
-/// Returns true if the pending grant exchanges a copy for another one on the same host. If that grant was in fact
+/// Returns true if the pending grant exchanges a copy for another one. If that grant was in fact
 /// activated, the old copy lacks writes although its host survives.
 pub(crate) fn is_exchanging(info: &SegmentInfo) -> bool {
-    let displaces = |new: &ReplicaRef, old: &ReplicaRef| new.host == old.host && new.disk != old.disk;
-    info.granted.set.iter().any(|new| info.active.set.iter().any(|old| displaces(new, old)))
+    let exceeds = |set: &[ReplicaRef], other: &[ReplicaRef]| {
+        set.iter().any(|copy| other.iter().all(|known| known.disk != copy.disk))
+    };
+    exceeds(&info.granted.set, &info.active.set) && exceeds(&info.active.set, &info.granted.set)
 }
 
 /// Counts the segments whose acknowledged writes may exist only on this disk or on lost disks.

@@ -1,6 +1,7 @@
 //! Plans the grants that the leader proposes when segment owners are lost. This module extracts each
 //! segment's state from the map, and holdfast-placement makes the decision.
 
+use crate::segments::exchange::has_lost_new_copy;
 use crate::{ClusterMap, Format, HostState, SingleCommand};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -56,7 +57,8 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
             break;
         }
         // Another owner would be stuck too if the segment has no usable copy.
-        let try_another = stuck.contains(&info.key.segment) && !map.needs_salvage(info);
+        let is_stuck = stuck.contains(&info.key.segment) || has_lost_new_copy(map, info);
+        let try_another = is_stuck && !map.needs_salvage(info);
         match next_grant(&takeover_input(map, info, try_another), &owned) {
             NextGrant::Keep => {}
             NextGrant::Wait { reachable, need } => {

@@ -8,6 +8,7 @@ mod damage;
 mod differences;
 mod disk_errors;
 mod evacuate;
+mod exchange;
 mod headroom;
 mod locality;
 mod lost;

@@ -113,6 +113,7 @@ impl Engine {
         owned.owner.retain_at_most(self.config.owner.retained_bytes.saturating_sub(others));
         owned.owner.set_resync_share(self.copies.resyncs.share(segment, self.config.owner.resync_ops));
         owned.owner.set_turn(self.activations.has_turn(segment));
+        owned.owner.offer_all_learners(self.map.spreads_over_domains);
 
         call(&mut owned.owner, &mut orders);
 

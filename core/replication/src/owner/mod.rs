@@ -182,6 +182,8 @@ pub struct Owner {
     has_turn: bool,
     /// True if a grant that drops or adds a copy waits for that turn.
     has_deferred_grant: bool,
+    /// True if a proposal to add a learner also lists the other complete ones.
+    offers_all_learners: bool,
 }
 
 impl Owner {
@@ -238,6 +240,7 @@ impl Owner {
             resync_share: ResyncShare::ALONE,
             has_turn: true,
             has_deferred_grant: false,
+            offers_all_learners: false,
             config,
         };
 

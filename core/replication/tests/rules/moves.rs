@@ -239,3 +239,26 @@ fn a_refused_learner_leaves_a_turn_to_the_other_one() {
         assert_ne!(proposed[0], proposed[1], "with an answer after {answer_ticks} ticks");
     }
 }
+
+/// With failure domains, the control plane may accept two learners only together.
+#[test]
+fn an_owner_offers_all_complete_learners_only_if_it_is_told_to() {
+    for (offers_all, size) in [(false, 2), (true, 3)] {
+        let mut segment = Segment::leased(3);
+        segment.owners.clear();
+        segment.grant(NEW, vec![copy(1)]);
+        segment.owners.get_mut(&NEW).unwrap().offer_all_learners(offers_all);
+
+        let mut largest = 0;
+        for _ in 0..50 {
+            if let Some((number, set)) = segment.proposed.take() {
+                largest = set.len().max(largest);
+                segment.call(NEW, |owner, now, out| {
+                    owner.control(now, number, SegmentCommandResult::Refused, out)
+                });
+            }
+            segment.pass(milliseconds(100));
+        }
+        assert_eq!(largest, size);
+    }
+}

@@ -9,14 +9,14 @@ pub(crate) mod lost;
 pub(crate) mod members;
 
 use crate::apply::Changed;
-use crate::segments::departures;
-use crate::segments::evacuate::{is_dispensable, may_join, wanted_copies};
+use crate::segments::evacuate::{is_dispensable, is_needed, is_tainted, wanted_copies};
+use crate::segments::{departures, exchange};
 use crate::volumes::apply::copies::update_min_copies;
 use crate::{ClusterMap, SingleResult};
 use alloc::vec::Vec;
 use holdfast_types::{
-    ActiveConfig, Epoch, Grant, GrantReason, HostId, ReplicaRef, SegmentCommand, SegmentCommandResult,
-    SegmentInfo,
+    ActiveConfig, Epoch, Grant, GrantReason, LogPosition, ReplicaRef, SegmentCommand, SegmentCommandResult,
+    SegmentInfo, SegmentKey,
 };
 
 pub(crate) fn apply(map: &mut ClusterMap, command: SegmentCommand) -> (SingleResult, Changed) {
@@ -25,8 +25,12 @@ pub(crate) fn apply(map: &mut ClusterMap, command: SegmentCommand) -> (SingleRes
         Decision::Already => return (SingleResult::Segment(SegmentCommandResult::Done), Changed::No),
         Decision::Refuse => SegmentCommandResult::Refused,
         Decision::Stale(granted) => SegmentCommandResult::Stale { granted },
-        Decision::Accept => {
-            execute(map, command);
+        Decision::Grant(segment, grant) => {
+            map.segments.update(segment.segment, |info| info.granted = grant);
+            return (SingleResult::Segment(SegmentCommandResult::Done), Changed::Yes);
+        }
+        Decision::Activate(segment, epoch, tail) => {
+            activate(map, segment, epoch, tail);
             return (SingleResult::Segment(SegmentCommandResult::Done), Changed::Yes);
         }
     };
@@ -34,7 +38,8 @@ pub(crate) fn apply(map: &mut ClusterMap, command: SegmentCommand) -> (SingleRes
 }
 
 enum Decision {
-    Accept,
+    Grant(SegmentKey, Grant),
+    Activate(SegmentKey, Epoch, LogPosition),
     Already,
     Stale(Epoch),
     Refuse,
@@ -69,9 +74,9 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
 
             let owner_runs =
                 map.hosts.get(owner).is_some_and(|n| n.incarnation == *owner_incarnation && !n.is_expelled);
-            match owner_runs && set_allowed(map, info, *owner, set, *reason) {
-                true => Decision::Accept,
-                false => Decision::Refuse,
+            match allowed_grant(map, info, next, *reason).filter(|_| owner_runs) {
+                Some(grant) => Decision::Grant(*key, grant),
+                None => Decision::Refuse,
             }
         }
         SegmentCommand::Activated { epoch, tail, .. } => {
@@ -86,44 +91,32 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
             // in the new epoch. Its LSN must also exceed that of the previous START record.
             let follows = tail.epoch == *epoch && tail.lsn > info.active.tail.lsn;
             // A late activation by an expelled owner could shrink the in-sync set to its failed disk.
-            if follows && !map.is_expelled(info.granted.owner) { Decision::Accept } else { Decision::Refuse }
+            if follows && !map.is_expelled(info.granted.owner) {
+                Decision::Activate(*key, *epoch, *tail)
+            } else {
+                Decision::Refuse
+            }
         }
     }
 }
 
-/// Returns true if `set` may succeed the active in-sync set S.
-///
-/// The set must contain a copy on the owner's host and must not list a host or disk twice. Only the active
-/// owner may add copies, and only resynced members that count as reachable. A stuck host may still answer, but the
-/// planner would drop its copy again. An added copy displaces a copy on the same host, which must be moving.
-fn set_allowed(
+/// Returns the grant that succeeds the active in-sync set S, or `None` if the proposal breaks a rule. The set must contain
+/// a copy on the owner's host and must not list a host or disk twice.
+fn allowed_grant(
     map: &ClusterMap,
     info: &SegmentInfo,
-    owner: HostId,
-    set: &[ReplicaRef],
+    proposed: Grant,
     reason: GrantReason,
-) -> bool {
+) -> Option<Grant> {
+    let set = &proposed.set;
     let distinct = |r: &ReplicaRef| set.iter().filter(|o| o.host == r.host || o.disk == r.disk).count() == 1;
-    if set.is_empty() || !set.iter().all(distinct) || !set.iter().any(|r| r.host == owner) {
-        return false;
+    if set.is_empty() || !set.iter().all(distinct) || !set.iter().any(|r| r.host == proposed.owner) {
+        return None;
     }
 
-    let added: Vec<&ReplicaRef> = set.iter().filter(|r| !info.active.set.contains(r)).collect();
-    match reason {
-        GrantReason::Add => {
-            // Accept an addition only if the owner has activated its epoch and stays the owner. No other host
-            // can have resynced the added copies.
-            let is_active_owner = info.granted.epoch == info.active.epoch && owner == info.granted.owner;
-            let keeps_hosts = info.active.set.iter().all(|old| set.iter().any(|new| new.host == old.host));
-            let may_add = |copy: &ReplicaRef| {
-                info.members.contains(copy)
-                    && map.reachable(copy)
-                    && may_join(map, info, copy)
-                    && !map.has_tombstone(info.key, copy)
-            };
-
-            is_active_owner && keeps_hosts && !added.is_empty() && added.iter().copied().all(may_add)
-        }
+    let added: Vec<ReplicaRef> = set.iter().filter(|r| !info.active.set.contains(r)).copied().collect();
+    let is_allowed = match reason {
+        GrantReason::Add => return allowed_addition(map, info, proposed, added),
         GrantReason::FollowIo | GrantReason::Handover | GrantReason::SlowDisk => {
             info.granted.epoch == info.active.epoch && added.is_empty() && set.len() == info.active.set.len()
         }
@@ -131,42 +124,64 @@ fn set_allowed(
         // Refuse a proposed `Create` grant, because a segment gets its first grant when the segment is
         // created.
         GrantReason::Create => false,
-    }
+    };
+    is_allowed.then_some(proposed)
 }
 
-/// Applies an epoch grant or an activation that `decide` has accepted.
-fn execute(map: &mut ClusterMap, command: SegmentCommand) {
-    match command {
-        SegmentCommand::Grant { segment, owner, owner_incarnation, set, .. } => {
-            map.segments.update(segment.segment, |info| {
-                let epoch = Epoch(info.granted.epoch.0 + 1);
-                info.granted = Grant { epoch, owner, owner_incarnation, set };
-            });
-        }
-        SegmentCommand::Activated { segment, epoch, tail } => {
-            let copies = wanted_copies(map, &map.segments[&segment.segment]) as u8;
-            let before = map.segments.update(segment.segment, |info| {
-                assert_eq!(info.granted.epoch, epoch, "only the granted configuration is activated");
-                let active = ActiveConfig { epoch, set: info.granted.set.clone(), tail };
-                let before = core::mem::replace(&mut info.active, active);
-                update_min_copies(info, copies);
-                before
-            });
-            let before = before.expect("`decide` found the segment");
-
-            // Free the copies that have left S, if S is complete without them.
-            while let Some(copy) = superseded(map, &map.segments[&segment.segment], &before.set) {
-                members::release(map, segment, copy);
-            }
-
-            // Update the other records that depend on S or on the members.
-            damage::activated(map, segment.segment);
-            departures::activated(map, segment.segment, &before.set);
-            departures::members_changed(map, segment.segment);
-            crate::volumes::apply::space::members_changed(map, segment.segment);
-            differences::settle(map, segment.segment);
-        }
+/// Returns the grant for a proposal that adds copies.
+///
+/// Only resynced members that count as reachable may join. A stuck host may still answer, but the planner would drop its
+/// copy again. An added copy displaces a copy on the same host, which must be moving. With failure domains, the grant may
+/// differ from the proposal.
+fn allowed_addition(
+    map: &ClusterMap,
+    info: &SegmentInfo,
+    proposed: Grant,
+    mut added: Vec<ReplicaRef>,
+) -> Option<Grant> {
+    // Accept a proposal only from the owner that has activated its epoch. No other host can have resynced the copies.
+    let is_active_owner = info.granted.epoch == info.active.epoch && proposed.owner == info.granted.owner;
+    let keeps_hosts = info.active.set.iter().all(|old| proposed.set.iter().any(|new| new.host == old.host));
+    if !is_active_owner || !keeps_hosts || added.is_empty() {
+        return None;
     }
+
+    let is_fit = |copy: &ReplicaRef| {
+        info.members.contains(copy)
+            && map.reachable(copy)
+            && !is_tainted(map, info, copy)
+            && !map.has_tombstone(info.key, copy)
+    };
+    if map.spreads_over_domains {
+        added.retain(is_fit);
+        return exchange::admit(map, info, proposed, &added);
+    }
+    added.iter().all(|copy| is_fit(copy) && is_needed(map, info, copy)).then_some(proposed)
+}
+
+/// Applies an activation that `decide` has accepted.
+fn activate(map: &mut ClusterMap, segment: SegmentKey, epoch: Epoch, tail: LogPosition) {
+    let copies = wanted_copies(map, &map.segments[&segment.segment]) as u8;
+    let before = map.segments.update(segment.segment, |info| {
+        assert_eq!(info.granted.epoch, epoch, "only the granted configuration is activated");
+        let active = ActiveConfig { epoch, set: info.granted.set.clone(), tail };
+        let before = core::mem::replace(&mut info.active, active);
+        update_min_copies(info, copies);
+        before
+    });
+    let before = before.expect("`decide` found the segment");
+
+    // Free the copies that have left S, if S is complete without them.
+    while let Some(copy) = superseded(map, &map.segments[&segment.segment], &before.set) {
+        members::release(map, segment, copy);
+    }
+
+    // Update the other records that depend on S or on the members.
+    damage::activated(map, segment.segment);
+    departures::activated(map, segment.segment, &before.set);
+    departures::members_changed(map, segment.segment);
+    crate::volumes::apply::space::members_changed(map, segment.segment);
+    differences::settle(map, segment.segment);
 }
 
 /// Returns a copy that has left the in-sync set `before`, if the new set is complete without it. The copy is

@@ -601,6 +601,11 @@ impl Owner {
         self.propose_add(now, copy, out);
     }
 
+    /// Sets whether the control plane chooses among all complete learners, as it does with failure domains (decision 0181).
+    pub fn offer_all_learners(&mut self, on: bool) {
+        self.offers_all_learners = on;
+    }
+
     fn propose_add(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         if !self.active() {
             return;
@@ -617,7 +622,14 @@ impl Owner {
 
         // A learner takes the place of an in-sync copy on its host, because S never lists a host twice. The
         // control plane accepts this only if that copy is moving (decision 0050).
-        let set = self.set.iter().filter(|r| r.host != copy.host).copied().chain([copy]).collect();
+        let mut set: Vec<_> =
+            self.set.iter().filter(|r| r.host != copy.host).copied().chain([copy]).collect();
+        for (other, resync) in self.resyncs.iter().filter(|_| self.offers_all_learners) {
+            if resync.stage == Stage::Proposing && set.iter().all(|r| r.host != other.host) {
+                set.push(*other);
+            }
+        }
+
         let host = self.host;
         let incarnation = self.incarnation;
         self.propose_grant(now, host, incarnation, set, GrantReason::Add, out);
