@@ -16,7 +16,7 @@ use holdfast_engine::Input;
 use holdfast_liveness::Liveness;
 use holdfast_procedures::Proposed;
 use holdfast_store::DiskIdentity;
-use holdfast_types::{DiskId, Duration, HostId, SegmentCommandResult, Time};
+use holdfast_types::{DiskId, Duration, HostId, SegmentCommand, SegmentCommandResult, Time};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -133,6 +133,9 @@ impl World {
                 self.note(|| format!("control: host {} {:?} -> {result:?}", call.host, call.command));
             }
 
+            if let Command::Segment(SegmentCommand::Grant { segment, .. }) = &call.command {
+                self.watch_rooms(*segment)?;
+            }
             if let (Command::Snapshot(command), Ok(result)) = (&call.command, &result) {
                 self.watch_snapshot(command, result);
             }

@@ -22,6 +22,8 @@ pub enum Checker {
     BoundedMemory,
     /// At most one owner activates each epoch (invariant I3).
     OneOwner,
+    /// No addition to an in-sync set gives one room a write quorum (invariant I17).
+    Rooms,
     /// A segment that has served a newer process of a VM no longer serves that VM's older processes.
     OneProcess,
     /// No guest on a running host is restarted, unless a standing majority had that host as down for the takeover time.
@@ -66,6 +68,7 @@ impl fmt::Display for Checker {
             Checker::EqualCopies => "equal copies",
             Checker::BoundedMemory => "bounded memory",
             Checker::OneOwner => "one owner",
+            Checker::Rooms => "rooms",
             Checker::OneProcess => "one process",
             Checker::Patience => "patience",
             Checker::Told => "told",

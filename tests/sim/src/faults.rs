@@ -14,11 +14,13 @@
 //!   disks at any time.
 //! - At most one host or disk is permanently lost per run, and only while every copy is in S. Otherwise it
 //!   could hold the only in-sync copy, and data loss would be legitimate.
+//! - A room is lost instead only while the other room has a copy in every S.
 
 use crate::disk::{Disk, disk_id, host_of};
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::options::FaultKind;
+use crate::rooms::Room;
 use crate::shards::ShardRef;
 use crate::world::World;
 use holdfast_cluster::DiskState;
@@ -82,13 +84,15 @@ pub struct Faults {
     pub fences_per_request: Option<usize>,
 }
 
-/// A permanently lost host or disk.
+/// A permanently lost room, host or disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PermanentLoss {
     /// A host with all its disks.
     Host(HostId),
     /// A single disk. The host's daemon runs without it.
     Disk(DiskId),
+    /// All hosts of a room.
+    Room(Room),
 }
 
 impl Faults {
@@ -102,12 +106,17 @@ impl World {
     /// Returns true if the copies on this disk are lost, either permanently or until the disk is reformatted.
     pub fn lost_copies(&self, disk: DiskId) -> bool {
         let is_failed = self.control.map.disks.get(&disk).is_some_and(|d| d.state == DiskState::Failed);
-        let is_gone = match self.faults.gone {
-            Some(PermanentLoss::Host(host)) => host == host_of(disk),
-            Some(PermanentLoss::Disk(gone)) => gone == disk,
-            None => false,
-        };
+        let is_gone = self.is_gone(host_of(disk)) || self.faults.gone == Some(PermanentLoss::Disk(disk));
         is_gone || self.faults.declared_lost.contains(&disk) && is_failed
+    }
+
+    /// Returns true if the host is permanently lost.
+    pub(crate) fn is_gone(&self, host: HostId) -> bool {
+        match self.faults.gone {
+            Some(PermanentLoss::Host(gone)) => gone == host,
+            Some(PermanentLoss::Room(room)) => host.0 <= self.options.data_hosts() && Room::of(host) == room,
+            Some(PermanentLoss::Disk(_)) | None => false,
+        }
     }
 
     /// Starts injecting random faults.
@@ -207,6 +216,7 @@ impl World {
                 self.client_leaves(client);
             }
             FaultKind::Gone => self.lose_something(),
+            FaultKind::Rooms => self.disturb_rooms(),
             FaultKind::Volumes => self.operate(),
             FaultKind::Lost => self.declare_lost(),
             FaultKind::Fail => self.fail_some_disk(),
@@ -305,17 +315,19 @@ impl World {
         self.disk(disk).fail(writes, true);
     }
 
-    /// Permanently loses the given host or disk.
+    /// Permanently loses the given room, host or disk.
     pub fn lose(&mut self, gone: PermanentLoss) {
         self.note(|| format!("fault: {gone:?} is lost for ever"));
         self.faults.gone = Some(gone);
-        let host = match gone {
-            PermanentLoss::Host(host) => host,
-            PermanentLoss::Disk(disk) => host_of(disk),
+        let hosts = match gone {
+            PermanentLoss::Disk(disk) => vec![host_of(disk)],
+            _ => self.hosts.keys().copied().filter(|host| self.is_gone(*host)).collect(),
         };
-        self.crash(host, Cut::LoseAll);
-        // Restart the daemon without its lost disk. If the whole host is lost, `start` does nothing.
-        self.start(host);
+        for host in hosts {
+            self.crash(host, Cut::LoseAll);
+            // Restart the daemon without its lost disk. If the whole host is lost, `start` does nothing.
+            self.start(host);
+        }
     }
 
     fn damage(&mut self, how: fn(&mut Disk, &mut Rng) -> Option<u64>, what: &str) {

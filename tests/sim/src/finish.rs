@@ -39,6 +39,7 @@ impl World {
     pub fn finish(&mut self) -> Result<(), Failure> {
         self.watch.requests_left = 0;
         self.heal_all();
+        self.give_up_lost_room()?;
         self.await_failed_disks()?;
         self.end_flood()?;
         self.recover_vm();

@@ -129,7 +129,7 @@ impl World {
     fn add_guest(&mut self) {
         self.flood.volumes += 1;
         let name = format!("flood{}", self.flood.volumes);
-        let copies = self.options.data_hosts().min(3) as u8;
+        let copies = self.usual_copies();
         let size = SEGMENT_BYTES;
         let pool = POOL.to_owned();
         let created = UnixSeconds(0);

@@ -37,6 +37,7 @@ pub mod procedures;
 pub mod released;
 pub mod reservations;
 mod rollbacks;
+pub mod rooms;
 pub mod run;
 mod session;
 pub mod shards;

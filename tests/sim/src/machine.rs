@@ -12,7 +12,7 @@
 use crate::client::{Client, ClientRole};
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
-use crate::faults::{Healing, PermanentLoss};
+use crate::faults::Healing;
 use crate::history::Ticket;
 use crate::nbd;
 use crate::options::FaultKind;
@@ -95,7 +95,7 @@ impl World {
             return;
         }
 
-        let copies = self.options.data_hosts().min(3) as u8;
+        let copies = self.usual_copies();
         let disk = NewDisk {
             name: DISK.into(),
             size: VOLUME_BYTES,
@@ -207,7 +207,7 @@ impl World {
 
     /// Restarts the VM elsewhere if its host is permanently lost, as the control plane would.
     pub(crate) fn recover_vm(&mut self) {
-        if self.run().is_some_and(|run| self.faults.gone == Some(PermanentLoss::Host(run.host))) {
+        if self.run().is_some_and(|run| self.is_gone(run.host)) {
             self.start_machine();
         }
     }
@@ -215,11 +215,7 @@ impl World {
     /// Starts the VM on a random host other than its current one, if possible.
     fn start_machine(&mut self) {
         let before = self.run().map(|run| run.host);
-        let may = |n: &HostId| {
-            n.0 <= self.options.data_hosts()
-                && Some(*n) != before
-                && self.faults.gone != Some(PermanentLoss::Host(*n))
-        };
+        let may = |n: &HostId| n.0 <= self.options.data_hosts() && Some(*n) != before && !self.is_gone(*n);
         let others: Vec<HostId> = self.hosts.keys().copied().filter(may).collect();
         let which = self.rng.below(others.len().max(1) as u64) as usize;
         self.start_machine_on(others.get(which).copied().unwrap_or(HostId(1)));

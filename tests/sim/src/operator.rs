@@ -166,6 +166,7 @@ impl World {
             FaultKind::Blackout,
         ]);
         match fragile {
+            _ if self.has_rooms() => 2,
             true if most <= 3 => most,
             true => 3 + self.rng.below(u64::from(most) - 2) as u8,
             false => 1 + self.rng.below(most.into()) as u8,

@@ -92,6 +92,9 @@ pub enum FaultKind {
     Reservations,
     /// Disks fail their requests for a while, and failed writes leave traces.
     Errors,
+    /// The hosts stand in two rooms. Copies move within them, and one room is permanently lost. Requires five hosts with a
+    /// tie-breaker, the newest format, and no other fault that destroys data.
+    Rooms,
 }
 
 /// The cluster's format during a run.
@@ -309,6 +312,7 @@ impl Options {
             FaultKind::Copies,
             FaultKind::Reservations,
             FaultKind::Errors,
+            FaultKind::Rooms,
         ];
         let harmless = harmless.filter(|kind| !undrawn.contains(kind));
 

@@ -234,10 +234,13 @@ impl World {
             let reserve = self.map().disks.get(disk).map_or(0, |d| 2 * d.job_reserve());
             held + held.div_ceil(3).max(2) + reserve.div_ceil(self.claimed_extent_bytes())
         };
+        let spread = self.control.map.spread(crate::world::POOL);
+        let copies = self.control.map.volumes[&info.key.segment.volume].copies.into();
+        let others: Vec<_> = info.members.iter().filter(|m| *m != copy).map(|m| m.host).collect();
         let takes_it = |disk: &DiskId| {
             *disk != copy.disk
                 && !self.control.map.is_evacuating(*disk)
-                && info.members.iter().all(|m| m == copy || m.host != host_of(*disk))
+                && spread.admits(copies, &others, host_of(*disk))
                 && !self.lost_copies(*disk)
                 && spare(*disk).is_none_or(|spare| spare >= needed(disk))
         };

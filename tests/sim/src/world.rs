@@ -5,7 +5,7 @@ use crate::control::{Control, OnReply};
 use crate::disk::{Disk, disk_id, host_of};
 use crate::event::{Event, Queue};
 use crate::failure::{Checker, Failure, Trace};
-use crate::faults::{Faults, PermanentLoss};
+use crate::faults::Faults;
 use crate::flood::Flood;
 use crate::history::History;
 use crate::host::{Clock, Host, MAX_DRIFT_PPM, Process};
@@ -200,6 +200,10 @@ impl World {
             );
         }
 
+        if self.has_rooms() {
+            commands.extend(self.room_commands());
+        }
+
         for command in commands {
             let error = |e| Failure::new(Checker::NoError, format!("the cluster cannot be made: {e}"));
             self.control.apply(command).map_err(error)?;
@@ -267,7 +271,7 @@ impl World {
         // A run that loses a disk or host for good needs spare hosts, so it never uses five copies.
         let needs_spare = self.options.has_any(&[FaultKind::Gone, FaultKind::Lost, FaultKind::Fail]);
         let has_five_copies = self.options.hosts == 5 && !needs_spare && self.rng.one_in(2);
-        let most = if self.options.has_any(&[FaultKind::LastCopy]) {
+        let most = if self.options.has_any(&[FaultKind::LastCopy, FaultKind::Rooms]) {
             2
         } else if has_five_copies {
             5
@@ -362,7 +366,7 @@ impl World {
             pace: self.rng.below(2 * MAX_DRIFT_PPM),
         };
         let shards = self.draw_shard_count();
-        let gone = self.faults.gone == Some(PermanentLoss::Host(host));
+        let gone = self.is_gone(host);
         let this = self.host(host);
         if gone || this.process.is_some() {
             return;

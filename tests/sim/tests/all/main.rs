@@ -6,6 +6,7 @@ mod common;
 mod disks;
 mod lost_segments;
 mod reservations;
+mod rooms;
 mod seeds;
 mod self_repair;
 mod shards;
