@@ -97,6 +97,10 @@ pub enum MemberEvent {
         from: HostId,
         to: HostId,
     },
+    VoteChanged {
+        host: HostId,
+        has_vote: bool,
+    },
     LostHostRunning {
         host: HostId,
     },
@@ -123,6 +127,12 @@ impl MemberEvent {
                 info("voter-replaced", format!("{} votes in place of {}", hosts.name(to), hosts.name(from)))
                     .by("control")
                     .because("voters must be up, and spread over the failure domains")
+            }
+            Self::VoteChanged { host, has_vote } => {
+                let verb = if has_vote { "now votes" } else { "no longer votes" };
+                info("vote-changed", format!("{} {verb}", hosts.name(host)))
+                    .by("control")
+                    .because("voters must be up, and no failure domain may have half of the votes")
             }
             Self::LostHostRunning { host } => error(
                 "lost-host-running",

@@ -133,6 +133,8 @@ impl Peer {
 /// The path selector, which tracks the path to each peer.
 #[derive(Clone, Debug)]
 pub struct Paths {
+    /// The peers that relay nothing.
+    non_relays: Vec<HostId>,
     me: HostId,
     config: PathConfig,
     peers: BTreeMap<HostId, Peer>,
@@ -144,7 +146,7 @@ impl Paths {
     pub fn new(now: Time, me: HostId, config: PathConfig) -> Self {
         assert!(config.broken_after >= config.doubt_after, "no path is broken that is not in doubt");
         assert!(config.max_retry >= config.retry && config.retry.0 > 0, "attempts have a pause");
-        Self { me, config, peers: BTreeMap::new(), ticked: now }
+        Self { non_relays: Vec::new(), me, config, peers: BTreeMap::new(), ticked: now }
     }
 
     /// Sets the peers to track. A new peer starts with a full timeout.
@@ -195,6 +197,11 @@ impl Paths {
         if deaf {
             peer.direct_since = None;
         }
+    }
+
+    /// Records the peers that relay nothing, and are therefore no way around a lossy path.
+    pub fn set_non_relays(&mut self, hosts: Vec<HostId>) {
+        self.non_relays = hosts;
     }
 
     /// Records the packets sent directly to the host since the previous call.
@@ -287,7 +294,7 @@ impl Paths {
             let finds_fault = [to, self.me].iter().any(|host| peer.poor.contains(host));
             is_direct && peer.packets.lossy().is_none() && !finds_fault
         };
-        self.peers.iter().any(|(host, peer)| *host != to && is_clean(peer))
+        self.peers.iter().any(|(host, peer)| *host != to && !self.non_relays.contains(host) && is_clean(peer))
     }
 
     fn in_doubt(&self, now: Time, peer: &Peer) -> bool {
@@ -525,6 +532,14 @@ mod tests {
             assert!(!told.is_empty() && told.iter().all(is_lossy), "{lossy:?} {poor:?}: {told:?}");
             assert!(!p.should_relay_heartbeat(ms(60_000), B) && !p.deaf_to(ms(60_000), B));
         }
+    }
+
+    #[test]
+    fn a_lossy_path_is_used_if_the_third_host_relays_nothing() {
+        let mut p = three();
+        p.set_non_relays(vec![C]);
+        let told = run_lossy(&mut p, 10_100..=20_000, &[B], &[]);
+        assert!(matches!(told[..], [(_, PathEvent::Lossy(B, _))]), "{told:?}");
     }
 
     #[test]

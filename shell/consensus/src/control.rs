@@ -71,9 +71,6 @@ impl Default for Timings {
     }
 }
 
-/// Maximum number of Raft voters. More voters slow down commits without adding safety, so further hosts join
-/// as non-voting members.
-pub const MAX_VOTERS: usize = 7;
 /// Time after which a pending database write is reported as stalled.
 const REPORT_STALL_AFTER: Duration = Duration::from_secs(2);
 /// Timeout for one chunk of a snapshot. A late chunk restarts the transfer, and the answer to the last one
@@ -142,6 +139,7 @@ pub struct Control {
     proposals: Arc<Semaphore>,
     pub(crate) pre_votes: Arc<PreVotes>,
     pub(crate) following: Arc<crate::stalled::Following>,
+    pub(crate) rooms: Arc<crate::rooms::Rooms>,
     /// The sender that publishes new cluster maps to the watch channel `peers.map`.
     pub(crate) map_sender: watch::Sender<Arc<ClusterMap>>,
 }
@@ -191,6 +189,7 @@ impl Control {
                 proposals: Arc::new(Semaphore::new(MAX_PROPOSALS)),
                 pre_votes,
                 following: Arc::default(),
+                rooms: Arc::default(),
                 map_sender: shown,
             };
 
@@ -517,7 +516,7 @@ impl Control {
         if request.vote().is_some_and(|vote| vote.leader_id.node_id != raft_id(from)) {
             return Response::Fault(Fault::Impostor);
         }
-        self.note_leader(&request);
+        self.note_leader(from, &request);
 
         // Limit the Raft requests that pile up while this host's disk is stalled. The permit counts this request until it
         // is answered.
@@ -548,14 +547,14 @@ impl Control {
                 self.elect().await;
                 Response::Electing
             }
-            Request::PreVote => self.answer_pre_vote(),
+            Request::PreVote => self.answer_pre_vote(from).await,
             for_leader => self.serve_as_leader(for_leader).await,
         }
     }
 
     /// Handles a request that only the leader can serve.
     async fn serve_as_leader(&self, request: Request) -> Response {
-        if !self.is_leader() || self.is_stalled() {
+        if !self.is_leader() || self.is_stalled() || self.yields_lead() {
             return Response::NotLeader;
         }
         tokio::select! {

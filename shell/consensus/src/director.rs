@@ -13,6 +13,7 @@ use holdfast_cluster::{
     BlockedSegment, ClientReport, ClusterMap, Command, CommandResult, Format, FormatSupport, Replacement,
     ServiceReport, SingleCommand, TaskCommand, TaskId, Unplaced,
 };
+use holdfast_director::rooms::stands_between_rooms;
 use holdfast_director::vms::PlannedStart;
 use holdfast_director::{
     DeafnessTracker, Decision, DecisionOutcome, HostObservation, LeaderSearch, LeaderTimeouts, MajorityClock,
@@ -273,6 +274,7 @@ impl Director {
             self.on_liveness_change(verdict);
         }
         self.paths.watch(now, others.clone());
+        self.paths.set_non_relays(others.clone().filter(|host| stands_between_rooms(&map, *host)).collect());
         self.network.keep_paths(&others.collect());
         self.last_heartbeats.retain(|host, _| map.hosts.contains_key(host));
         self.slow.retain(|host| map.hosts.contains_key(host));
@@ -387,7 +389,7 @@ impl Director {
         // problem.
         let leads = self.control.is_leader();
         if leads && self.hearing.should_resign(self.uptime()) {
-            self.pass_lead(BTreeSet::new(), DirectorEvent::PassedLeadDeaf);
+            self.pass_lead(BTreeSet::new(), Some(DirectorEvent::PassedLeadDeaf));
         } else if leads && let Some(event) = self.reason_not_to_lead() {
             let is_better = |host: &HostId| match event {
                 DirectorEvent::PassedLeadSlow => {
@@ -397,7 +399,9 @@ impl Director {
             };
             let is_unfit = |host: &HostId| self.liveness(*host) != Liveness::Alive || !is_better(host);
             let unfit = self.control.metrics().voters.into_iter().filter(is_unfit).collect();
-            self.pass_lead(unfit, event);
+            self.pass_lead(unfit, Some(event));
+        } else if leads {
+            self.pass_lead_to_room_ahead();
         }
 
         // Report a transfer of the lead only once it has happened.
@@ -410,6 +414,20 @@ impl Director {
             self.dirty = true;
             self.next_replan_at = Instant::now() + REPLAN_INTERVAL;
         }
+    }
+
+    /// Passes the lead on if this host's room has stale copies, because the leader's room wins if the link breaks.
+    fn pass_lead_to_room_ahead(&mut self) {
+        let ahead = self.control.with_tie_break(|tie_break, _| tie_break.ahead().clone());
+        if ahead.is_empty() || ahead.contains(&self.control.host()) || self.control.yields_lead() {
+            return;
+        }
+
+        let is_fit = |host: &HostId| {
+            ahead.contains(host) && self.liveness(*host) == Liveness::Alive && !self.slow.contains(host)
+        };
+        let unfit = self.control.metrics().voters.into_iter().filter(|host| !is_fit(host)).collect();
+        self.pass_lead(unfit, None);
     }
 
     /// Returns the reason why this host should transfer its leadership, if any. A slow database delays every change to the
@@ -446,6 +464,7 @@ impl Director {
         let group = self.control.metrics();
         let voters: Vec<Liveness> = group.voters.iter().map(|host| self.liveness(*host)).collect();
         self.hearing.tick(now, &voters, group.is_leader);
+        self.control.set_isolated(self.hearing.is_isolated());
         self.control.with_candidacy(|candidacy, _| candidacy.set_abstains(!self.hearing.may_stand(now)));
         if self.search.is_none() && self.hearing.wants_search(now) {
             let control = self.control.clone();
@@ -455,14 +474,14 @@ impl Director {
 
     /// Starts transferring leadership to a voter outside `not_to`, and logs `event` once this host no longer
     /// leads.
-    fn pass_lead(&mut self, not_to: BTreeSet<HostId>, event: DirectorEvent) {
+    fn pass_lead(&mut self, not_to: BTreeSet<HostId>, event: Option<DirectorEvent>) {
         let is_successor = |n: &HostId| *n != self.control.host() && !not_to.contains(n);
         if Instant::now() < self.next_transfer_at || !self.control.metrics().voters.iter().any(is_successor) {
             return;
         }
         self.next_transfer_at = Instant::now() + TRANSFER_RETRY_INTERVAL;
         tracing::info!(why = ?event, "transferring leadership");
-        self.transfer_event = Some(event);
+        self.transfer_event = event;
         let control = self.control.clone();
         tokio::spawn(async move { control.hand_over_lead(&not_to).await });
     }
@@ -475,7 +494,9 @@ impl Director {
             true => self.reason_not_to_lead().is_some(),
             false => self.slow.contains(n),
         };
-        let living = self.control.metrics().voters.into_iter().filter(alive);
+        let map = self.map.borrow().clone();
+        let may_lead = |host: &HostId| !stands_between_rooms(&map, *host);
+        let living = self.control.metrics().voters.into_iter().filter(alive).filter(may_lead);
         !self.hearing.is_deaf() && living.min_by_key(|n| (is_slow(n), *n)) == Some(self.control.host())
     }
 
@@ -551,7 +572,10 @@ impl Director {
         // A deaf leader proposes nothing, so skip planning. The exception is an isolated leader, which cannot
         // reach a majority either. It plans without proposing, to record the blocked segments for
         // `holdfast why`.
-        is_due && self.control.is_leader() && (!self.hearing.is_deaf() || self.hearing.is_isolated())
+        is_due
+            && self.control.is_leader()
+            && !self.control.stands_between_rooms()
+            && (!self.hearing.is_deaf() || self.hearing.is_isolated())
     }
 
     /// Proposes a decision whose planning took `took`, unless the decision has become outdated in that time.

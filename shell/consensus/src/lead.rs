@@ -14,6 +14,7 @@ use crate::raft_types::{host_id, raft_id};
 use crate::wire::Request;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::HostState;
+use holdfast_director::rooms::stands_between_rooms;
 use holdfast_types::HostId;
 use openraft::ServerState;
 use std::collections::BTreeSet;
@@ -84,8 +85,8 @@ impl Control {
     fn successor(&self, not_to: &BTreeSet<HostId>) -> Option<HostId> {
         let map = self.map().borrow().clone();
         let up = |n: &HostId| map.hosts.get(n).is_some_and(|host| host.state == HostState::Up);
-        let others =
-            self.metrics().voters.into_iter().filter(|n| *n != self.host() && up(n) && !not_to.contains(n));
+        let may_lead = |n: &HostId| !not_to.contains(n) && !stands_between_rooms(&map, *n);
+        let others = self.metrics().voters.into_iter().filter(|n| *n != self.host() && up(n) && may_lead(n));
         others.max_by_key(|host| (self.peers.pace.has_proved_fast(*host), self.stored_log(*host)))
     }
 

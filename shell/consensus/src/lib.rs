@@ -29,6 +29,7 @@ mod planner;
 mod pre_vote;
 mod raft_types;
 mod recover;
+mod rooms;
 mod runtime;
 mod search;
 mod stalled;
@@ -39,7 +40,7 @@ pub mod testing;
 mod wire;
 
 pub use blocking::blocking;
-pub use control::{Control, ControlConfig, ControlMetrics, MAX_VOTERS, StartError, Timings};
+pub use control::{Control, ControlConfig, ControlMetrics, StartError, Timings};
 pub use director::{Director, DirectorConfig, DirectorEvent};
 pub use group::MembershipStatus;
 pub use heartbeat::{HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus};

@@ -5,13 +5,13 @@
 //! then readmitted.
 
 use crate::Control;
-use crate::control::{MAX_VOTERS, ResponseAction, stopped};
+use crate::control::{ResponseAction, stopped};
 use crate::group::MembershipStatus;
 use crate::raft_types::{host_id, raft_id};
 use crate::recover::GroupGeneration;
 use crate::wire::{Fault, Request, Response};
 use futures::future::{BoxFuture, FutureExt};
-use holdfast_director::VoterSwap;
+use holdfast_director::{MAX_VOTERS, VoterSwap};
 use holdfast_types::HostId;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::AppendEntriesRequest;
@@ -92,13 +92,16 @@ impl Control {
     /// Replaces one voter with another in one change, so that the number of voters never falls. Works only on the leader.
     /// Returns false if the change has not completed.
     pub fn swap_voter(&self, swap: VoterSwap) -> BoxFuture<'_, bool> {
+        let voters = self.metrics().voters.into_iter();
+        self.set_voters(voters.map(|host| if host == swap.from { swap.to } else { host }).collect())
+    }
+
+    /// Makes exactly these members the voters in one change. The others stay as non-voters. Works only on the leader.
+    /// Returns false if the change has not completed.
+    pub fn set_voters(&self, voters: BTreeSet<HostId>) -> BoxFuture<'_, bool> {
         async move {
-            let voters = self
-                .metrics()
-                .voters
-                .into_iter()
-                .map(|host| raft_id(if host == swap.from { swap.to } else { host }));
-            let change = self.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters.collect()), true);
+            let voters = voters.into_iter().map(raft_id).collect();
+            let change = self.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), true);
             matches!(timeout(self.proposal_timeout(), change).await, Ok(Ok(_)))
         }
         .boxed()

@@ -25,6 +25,10 @@ impl PreVotes {
     pub(crate) fn new(log: LogStore) -> Self {
         Self { started: Instant::now(), log, candidacy: Mutex::default(), task: Mutex::default() }
     }
+
+    pub(crate) fn now(&self) -> Time {
+        Time(self.started.elapsed().as_nanos() as u64)
+    }
 }
 
 pub(crate) fn core(duration: Duration) -> holdfast_types::Duration {
@@ -50,7 +54,7 @@ impl Control {
     /// Reads or changes the candidacy, and then enables or disables openraft's elections accordingly.
     pub(crate) fn with_candidacy<T>(&self, change: impl FnOnce(&mut Candidacy, Time) -> T) -> T {
         let mut candidacy = self.pre_votes.candidacy.lock();
-        let now = Time(self.pre_votes.started.elapsed().as_nanos() as u64);
+        let now = self.pre_votes.now();
         if let Some((flush, is_new)) = self.writing.take_vote() {
             candidacy.voted(now, core(flush), is_new);
         }
@@ -60,11 +64,12 @@ impl Control {
     }
 
     /// Records that a leader was heard, if the request comes from a current leader.
-    pub(crate) fn note_leader(&self, request: &Request) {
+    pub(crate) fn note_leader(&self, from: HostId, request: &Request) {
         // A deposed leader may not have learnt of the new term, and must not hold up the next election.
         let term = self.raft.metrics().borrow().current_term;
         let is_current = request.vote().is_some_and(|vote| vote.leader_id.term >= term);
         if is_current && matches!(request, Request::Append(_) | Request::Snapshot(_)) {
+            self.with_tie_break(|tie_break, now| tie_break.leader_heard(now, from));
             self.with_candidacy(|candidacy, now| {
                 candidacy.leader_heard(now, core(self.timings().election_max));
                 candidacy.allow_for_flushes(core(self.writing.flush_time()));
@@ -76,18 +81,30 @@ impl Control {
     }
 
     /// Answers the pre-vote of another host.
-    pub(crate) fn answer_pre_vote(&self) -> Response {
+    pub(crate) async fn answer_pre_vote(&self, candidate: HostId) -> Response {
+        let objects = !self.supports(candidate).await;
         let since_majority = self.raft.metrics().borrow().millis_since_quorum_ack.map(Duration::from_millis);
         let leads = self.is_leader()
+            && !self.yields_lead()
             && since_majority.is_some_and(|since| {
                 since < self.timings().election_max + self.peers.pace.request_delay(self.host())
             });
         let follows = self.with_candidacy(|candidacy, now| candidacy.remaining_lease(now)).is_some();
-        Response::PreVote { has_leader: leads || follows, last_log: self.pre_votes.log.last_log_id() }
+        Response::PreVote {
+            has_leader: leads || follows || objects,
+            last_log: self.pre_votes.log.last_log_id(),
+        }
     }
 
     async fn hold_pre_votes(self) {
+        let mut has_yielded = false;
         loop {
+            let yields = self.yields_lead();
+            if yields || has_yielded {
+                self.raft.runtime_config().heartbeat(!yields);
+            }
+            has_yielded = yields;
+
             if let Some(lease) = self.with_candidacy(|candidacy, now| candidacy.remaining_lease(now)) {
                 // The leader's death can end a long lease early.
                 sleep(Duration::from_nanos(lease.0).min(self.timings().election_max)).await;
@@ -100,7 +117,9 @@ impl Control {
                 });
                 continue;
             }
-            let is_won = !self.is_leader() && self.pre_vote().await;
+            let holds_back = self.stands_between_rooms()
+                && !self.with_tie_break(|tie_break, now| tie_break.may_stand(now));
+            let is_won = !self.is_leader() && !holds_back && self.pre_vote().await;
             if self.with_candidacy(|candidacy, now| candidacy.pre_vote_ended(now, is_won)) {
                 self.elect().await;
             }

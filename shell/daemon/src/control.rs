@@ -169,6 +169,7 @@ fn spawn_membership_tasks(tasks: &mut Tasks, services: &Services) {
     tasks.spawn(members::follow_map(shared.clone()));
     tasks.spawn(members::refresh_on_unknown_peer(shared.clone()));
     tasks.spawn(raft_group::reconcile(shared.clone()));
+    tasks.spawn(raft_group::follow_rooms(shared.clone()));
     tasks.spawn(raft_group::notice_removal(shared.clone()));
     tasks.spawn(raft_group::report_reversions(shared.clone()));
     tasks.spawn(raft_group::report_write_failures(shared.clone()));

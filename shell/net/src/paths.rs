@@ -34,6 +34,8 @@ struct Inner {
     /// path.
     detours: Mutex<BTreeMap<HostId, usize>>,
     relays: Arc<Semaphore>,
+    /// The hosts that relay nothing, which may include this one.
+    non_relays: watch::Sender<BTreeSet<HostId>>,
 }
 
 /// A guard that counts one detour until it is dropped. A detour is a connection that uses a relay although
@@ -76,6 +78,7 @@ impl Default for Paths {
             last_detour_attempt: Mutex::default(),
             detours: Mutex::default(),
             relays,
+            non_relays: watch::Sender::default(),
         }))
     }
 }
@@ -162,6 +165,22 @@ impl Paths {
     /// Returns the number of connections that this host is relaying for others.
     pub fn relays(&self) -> usize {
         MAX_RELAYS - self.0.relays.available_permits()
+    }
+
+    /// Sets the hosts that relay nothing. If this host is among them, the connections that it relays end.
+    pub fn set_non_relays(&self, hosts: BTreeSet<HostId>) {
+        self.0.non_relays.send_if_modified(|known| std::mem::replace(known, hosts) != *known);
+    }
+
+    pub(crate) fn may_relay(&self, host: HostId) -> bool {
+        !self.0.non_relays.borrow().contains(&host)
+    }
+
+    /// Waits until `host` may no longer relay. Cancel safe.
+    pub(crate) async fn relaying_ended(&self, host: HostId) {
+        let mut non_relays = self.0.non_relays.subscribe();
+        // The wait cannot fail, because `self` keeps the channel's sender alive.
+        let _ = non_relays.wait_for(|hosts| hosts.contains(&host)).await;
     }
 
     /// Returns a permit to relay one connection, or `None` at the limit.

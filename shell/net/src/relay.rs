@@ -2,7 +2,7 @@
 //!
 //! The caller connects to the relay and asks it to connect to the destination. The caller then runs a second
 //! TLS handshake with the destination inside that connection, so the relay is trusted only to forward bytes.
-//! A relay forwards only between members, and never through a second relay.
+//! A relay forwards only between members, and never through a second relay. The tie-breaker of two rooms is no relay.
 //!
 //! Heartbeats normally determine the path (see `paths.rs`). A direct connection can still fail when they show
 //! no problem, for example just after a daemon starts or if a port is blocked. The connection then uses a
@@ -193,7 +193,7 @@ fn relays(identity: &Identity, to: HostId, purpose: Purpose) -> Vec<(HostId, Soc
     let mut candidates: Vec<(HostId, SocketAddr)> = roster
         .members
         .iter()
-        .filter(|(host, _)| is_third(host))
+        .filter(|(host, _)| is_third(host) && identity.paths().may_relay(**host))
         .filter_map(|(host, member)| Some((*host, at(&member.address)?)))
         .collect();
 
@@ -247,7 +247,7 @@ fn request(to: HostId, purpose: Purpose) -> [u8; REQUEST_BYTES] {
 pub(crate) async fn serve(mut stream: HostStream, identity: &Identity) -> std::io::Result<()> {
     let mut request = [0; REQUEST_BYTES];
     timeout(REQUEST_TIMEOUT, stream.read_exact(&mut request)).await??;
-    let reached = match target(&request, identity) {
+    let reached = match target(&request, identity).filter(|_| identity.paths().may_relay(identity.host())) {
         Some(address) => timeout(REACH_TIMEOUT, TcpStream::connect(address)).await.ok().and_then(Result::ok),
         None => None,
     };
@@ -259,8 +259,12 @@ pub(crate) async fn serve(mut stream: HostStream, identity: &Identity) -> std::i
     configure(&socket)?;
     stream.write_all(&HelloResponse::Welcome.encode()).await?;
     stream.flush().await?;
-    copy_bidirectional_with_sizes(&mut stream, &mut socket, RELAY_BUFFER_BYTES, RELAY_BUFFER_BYTES).await?;
-    Ok(())
+    let copy =
+        copy_bidirectional_with_sizes(&mut stream, &mut socket, RELAY_BUFFER_BYTES, RELAY_BUFFER_BYTES);
+    tokio::select! {
+        copied = copy => copied.map(drop),
+        () = identity.paths().relaying_ended(identity.host()) => Ok(()),
+    }
 }
 
 /// Returns the destination address of a relay request, or `None` if the request is not allowed. The

@@ -4,6 +4,7 @@ mod automation;
 mod cancelled;
 mod cluster_test;
 mod disk_formats;
+mod domains;
 mod import_command;
 mod import_sources;
 mod lifecycle;

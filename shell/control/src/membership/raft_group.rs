@@ -8,9 +8,11 @@ use crate::Shared;
 use crate::rpc::host_requests;
 use crate::rpc::peers::REPORT_TIMEOUT;
 use anyhow::Context;
+use futures::future::join_all;
 use holdfast_cluster::ClusterMap;
-use holdfast_consensus::{ControlMetrics, MAX_VOTERS, MembershipError};
-use holdfast_director::VoterPlanner;
+use holdfast_consensus::{ControlMetrics, MembershipError};
+use holdfast_director::rooms::{room_ahead, stands_between_rooms};
+use holdfast_director::{MAX_VOTERS, MIN_VOTERS, VoterPlanner};
 use holdfast_events::{DatabaseEvent, MemberEvent};
 use holdfast_types::HostId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,8 +42,9 @@ struct Changes {
 fn changes(map: &ClusterMap, group: &ControlMetrics, forgetful: &BTreeSet<HostId>) -> Changes {
     let joined = |host: &HostId| !group.voters.contains(host) && !group.learners.contains(host);
     // While there are fewer than `MAX_VOTERS` voters, try to promote every Raft learner, because some may be
-    // down. Once the limit is reached, the rest remain learners.
-    let may_vote = |host: &&HostId| group.voters.len() < MAX_VOTERS && group.learners.contains(*host);
+    // down. Once the limit is reached, the rest remain learners. With failure domains, only the planner gives votes.
+    let has_free_vote = group.voters.len() < MAX_VOTERS && !map.spreads_over_domains;
+    let may_vote = |host: &&HostId| has_free_vote && group.learners.contains(*host);
     let outside = map.hosts.keys().filter(|n| joined(n));
     let to_vote = map.hosts.keys().filter(may_vote);
     // Readmit hosts that lost their Raft state. They are still listed as members, but cannot take part until
@@ -65,10 +68,15 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut voters = VoterPlanner::default();
 
     loop {
+        // This comes before the removals, so that a removed voter's successor takes over in the same change.
+        if shared.map().spreads_over_domains {
+            spread_voters(&shared, &mut voters).await;
+        }
+
         let map = maps.borrow_and_update().clone();
         let group = shared.control.metrics();
         let changes = changes(&map, &group, &hosts_with_lost_state.borrow_and_update());
-        if group.is_leader && !map.is_expelled(shared.host) {
+        if group.is_leader && !map.is_expelled(shared.host) && !stands_between_rooms(&map, shared.host) {
             // Remove voters before adding any, because a dead voter makes a majority harder to reach.
             for host in &changes.remove {
                 match shared.control.remove_voter(*host).await {
@@ -89,7 +97,7 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
                 if is_new && group.learners.contains(host) {
                     continue;
                 }
-                let added = if is_new {
+                let added = if is_new || map.spreads_over_domains {
                     shared.control.add_learner(*host, entry.address.clone())
                 } else {
                     shared.control.add_voter(*host, entry.address.clone())
@@ -116,7 +124,9 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
             }
         }
 
-        swap_voter(&shared, &mut voters).await;
+        if !map.spreads_over_domains {
+            swap_voter(&shared, &mut voters).await;
+        }
 
         let next_change = async {
             tokio::select! {
@@ -132,10 +142,71 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// Returns true if a voter slot is free, and this host is not a voter yet.
+/// Returns true if this host is not a voter yet, and is sure to become one.
 pub(crate) fn awaits_vote(shared: &Shared) -> bool {
     let voters = shared.control.metrics().voters;
-    voters.len() < MAX_VOTERS && !voters.contains(&shared.host)
+    let sure_votes = if shared.map().spreads_over_domains { MIN_VOTERS } else { MAX_VOTERS };
+    voters.len() < sure_votes && !voters.contains(&shared.host)
+}
+
+/// Gives and takes votes as [`VoterPlanner::plan_by_domain`] says.
+async fn spread_voters(shared: &Shared, planner: &mut VoterPlanner) {
+    let group = shared.control.metrics();
+    let forgetful = shared.control.peers_with_lost_state().borrow().clone();
+    let mut candidates = shared.control.voter_candidates();
+    while let Some(next) = planner.plan_by_domain(
+        holdfast_data::boot_time(),
+        &shared.map(),
+        shared.host,
+        &group.voters,
+        &candidates,
+    ) && group.is_leader
+        && !group.joint
+        && !shared.control.stands_between_rooms()
+    {
+        // The map may not show yet that a host has failed, so ask each future voter.
+        let answers = join_all(next.iter().map(|host| async {
+            let is_ready = *host == shared.host || ask_if_new(shared, *host).await == Some(false);
+            (!is_ready || forgetful.contains(host)).then_some(*host)
+        }));
+        let absent = Vec::from_iter(answers.await.into_iter().flatten());
+        if absent.iter().any(|host| candidates.contains(host)) {
+            candidates.retain(|host| !absent.contains(host));
+            continue;
+        }
+        if 2 * absent.len() >= next.len() {
+            return;
+        }
+
+        let before = BTreeSet::from_iter(group.voters);
+        if !next.contains(&shared.host) && before.intersection(&next).next().is_some() {
+            // The next leader makes the change.
+            shared.control.hand_over_lead(&(&before - &next)).await;
+        } else if shared.control.set_voters(&next | &[shared.host].into()).await {
+            for &host in before.symmetric_difference(&next).filter(|host| **host != shared.host) {
+                shared.events.record(MemberEvent::VoteChanged { host, has_vote: next.contains(&host) });
+            }
+        }
+        return;
+    }
+}
+
+/// Tells the network and Raft what they must know about two rooms. Runs until the host stops.
+pub async fn follow_rooms(shared: Arc<Shared>) -> anyhow::Result<()> {
+    let mut maps = shared.control.map();
+    loop {
+        let map = maps.borrow_and_update().clone();
+        let non_relays = map.hosts.keys().copied().filter(|host| stands_between_rooms(&map, *host));
+        shared.identity.paths().set_non_relays(non_relays.collect());
+        shared.control.set_room_ahead(room_ahead(&map));
+
+        // The pause limits the work while the map changes fast.
+        if map.has_two_rooms() {
+            sleep(RECONCILE_INTERVAL).await;
+        }
+        drop(map);
+        maps.changed().await.context("consensus has ended")?;
+    }
 }
 
 async fn swap_voter(shared: &Shared, planner: &mut VoterPlanner) {

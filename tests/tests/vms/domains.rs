@@ -1,0 +1,135 @@
+//! Tests the loss of a whole rack or room, and a broken link between two rooms.
+
+use holdfast_tests::cluster::{Cluster, Options};
+use holdfast_tests::namespaces::{Cut, isolated};
+use holdfast_tests::until;
+use holdfast_tests::wait::{LIMIT, wait_for};
+use holdfast_tests::writer::{WritePlan, Writer};
+use serde_json::Value;
+
+const TIE_BREAKER: usize = 3;
+const ROOMS: [[usize; 2]; 2] = [[1, 4], [2, 5]];
+
+/// Names a failure domain for each group of hosts, and turns the spreading on.
+fn spread(cluster: &Cluster, domains: &[&[usize]]) {
+    for (index, hosts) in domains.iter().enumerate() {
+        for host in *hosts {
+            cluster.run(1, &format!("host set host-{host} --failure-domain domain-{index}"));
+        }
+    }
+    cluster.run(1, "domain spread on");
+}
+
+fn voters(cluster: &Cluster, asked: usize) -> Vec<usize> {
+    let hosts = cluster.json(asked, &["host", "ls"]);
+    (1..=cluster.size()).filter(|host| hosts[host - 1]["voter"] == true).collect()
+}
+
+/// Returns the room of `host`, and then the other one.
+fn rooms_from(host: usize) -> [[usize; 2]; 2] {
+    if ROOMS[0].contains(&host) { ROOMS } else { [ROOMS[1], ROOMS[0]] }
+}
+
+fn leader_in_a_room(cluster: &Cluster) -> usize {
+    wait_for("a room leads", LIMIT, || Some(cluster.leader()).filter(|host| *host != TIE_BREAKER))
+}
+
+fn bytes_received(cluster: &Cluster, host: usize) -> u64 {
+    let said = cluster.namespaces().ip(host, &["-json", "-statistics", "link", "show", "net"]);
+    let links: Value = serde_json::from_str(&said).expect("JSON");
+    links[0]["stats64"]["rx"]["bytes"].as_u64().expect("a counter")
+}
+
+/// The large rack has hosts 1 and 4. With a vote for each host, it would take the majority with it.
+#[test]
+fn writes_continue_without_the_largest_of_three_racks() {
+    isolated(|| {
+        let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
+        cluster.add_host("1G", None);
+        spread(&cluster, &[&[1, 4], &[2], &[3]]);
+        until("each rack has one vote", LIMIT, || matches!(voters(&cluster, 2)[..], [1, 2, 3] | [2, 3, 4]));
+
+        let new = cluster.add_host("1G", None);
+        let writer = Writer::start(WritePlan::through(&cluster, 2));
+        writer.wait_more(50, LIMIT);
+        assert!(!voters(&cluster, 2).contains(&new), "a host without a domain votes");
+
+        cluster.kill(1);
+        cluster.kill(4);
+        cluster.ask_first(2);
+        cluster.wait_down(2, 1);
+        cluster.wait_down(2, 4);
+        writer.wait_more(50, LIMIT);
+        writer.stop().assert_intact(&cluster, &[3]);
+    });
+}
+
+#[test]
+fn one_room_wins_when_the_link_breaks_and_the_other_takes_over_when_it_burns() {
+    isolated(|| {
+        let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(2) });
+        cluster.add_tie_breaker();
+        cluster.ask_first(TIE_BREAKER);
+        cluster.add_idle_image();
+        cluster.run_vm("web", &[]);
+        cluster.wait_vm_runs("web", None);
+        cluster.add_host("1G", None);
+        cluster.add_host("1G", None);
+        spread(&cluster, &[&ROOMS[0], &ROOMS[1]]);
+        cluster.wait_healthy();
+
+        // The link breaks, and the guest is in the room that does not lead.
+        let leader = leader_in_a_room(&cluster);
+        let [winners, losers] = rooms_from(leader);
+        if !losers.contains(&cluster.wait_vm_runs("web", None)) {
+            cluster.run(leader, &format!("vm migrate web --to host-{}", losers[0]));
+        }
+        let old_host = cluster.wait_vm_runs("web", None);
+        let mut plan = WritePlan::through_any(&cluster, &winners);
+        plan.blocks_per_write = 16;
+        let writer = Writer::start(plan);
+        writer.wait_more(20, LIMIT);
+        losers.iter().for_each(|host| cluster.namespaces().cut(*host, &winners, Cut::All));
+        losers.iter().for_each(|host| cluster.wait_down(leader, *host));
+
+        let before = bytes_received(&cluster, TIE_BREAKER);
+        writer.wait_more(100, LIMIT);
+        let received = bytes_received(&cluster, TIE_BREAKER) - before;
+        println!("the tie-breaker received {received} bytes during 100 writes of 64 KiB");
+        assert!(received < 100 * (64 << 10) / 2, "the tie-breaker received {received} bytes");
+        assert_eq!(cluster.metric(TIE_BREAKER, "holdfast_relays"), 0.0);
+        let report = writer.stop();
+
+        assert!(winners.contains(&cluster.wait_vm_runs("web", Some(old_host))));
+        assert!(!cluster.has_running_qemu(old_host), "the guest runs in both rooms");
+        assert_eq!(cluster.leader(), leader);
+
+        // Without the leader, only the tie-breaker can win an election. The lead must return to the same room.
+        cluster.kill(leader);
+        until("the tie-breaker leads", LIMIT, || cluster.leader() == TIE_BREAKER);
+        cluster.start_host(leader);
+        until("a change is committed", LIMIT, || {
+            cluster.try_cli(leader, &["host", "maintenance", "off", &format!("host-{leader}")]).is_ok()
+        });
+        assert!(winners.contains(&leader_in_a_room(&cluster)));
+        report.assert_intact(&cluster, &winners);
+
+        losers.iter().for_each(|host| cluster.namespaces().heal(*host));
+        until("all copies are in sync", LIMIT, || cluster.has_health("healthy"));
+        cluster.assert_copies_equal();
+
+        // The room with the leader and the guest burns.
+        let host = cluster.wait_vm_runs("web", None);
+        let [burnt, left] = rooms_from(host);
+        let mut plan = WritePlan::through(&cluster, left[1]);
+        plan.first = 8 << 14;
+        let writer = Writer::start(plan);
+        writer.wait_more(20, LIMIT);
+        burnt.iter().for_each(|host| cluster.cut_power(*host));
+        assert!(left.contains(&cluster.wait_vm_runs("web", Some(host))));
+        writer.wait_more(20, LIMIT);
+        writer.stop().assert_intact(&cluster, &left);
+        report.assert_intact(&cluster, &left);
+        assert_eq!(voters(&cluster, TIE_BREAKER), [1, 2, 3, 4, 5]);
+    });
+}
