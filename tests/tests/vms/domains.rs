@@ -104,21 +104,25 @@ fn one_room_wins_when_the_link_breaks_and_the_other_takes_over_when_it_burns() {
         assert!(!cluster.has_running_qemu(old_host), "the guest runs in both rooms");
         assert_eq!(cluster.leader(), leader);
 
-        // Without the leader, only the tie-breaker can win an election. The lead must return to the same room.
-        cluster.kill(leader);
-        until("the tie-breaker leads", LIMIT, || cluster.leader() == TIE_BREAKER);
-        cluster.start_host(leader);
-        until("a change is committed", LIMIT, || {
-            cluster.try_cli(leader, &["host", "maintenance", "off", &format!("host-{leader}")]).is_ok()
-        });
-        assert!(winners.contains(&leader_in_a_room(&cluster)));
+        // Without the leader, only the tie-breaker's log can win. If the leader stays away, the other room gets the lead
+        // in the end. It has stale copies, so the lead must return in both cases.
+        for stays_away in [false, true] {
+            let leader = leader_in_a_room(&cluster);
+            cluster.kill(leader);
+            if stays_away {
+                until("the other room leads", LIMIT, || losers.contains(&cluster.leader()));
+            }
+            cluster.start_host(leader);
+            until("the room with the data leads", LIMIT, || winners.contains(&cluster.leader()));
+            losers.iter().for_each(|host| cluster.wait_down(TIE_BREAKER, *host));
+        }
         report.assert_intact(&cluster, &winners);
 
         losers.iter().for_each(|host| cluster.namespaces().heal(*host));
         until("all copies are in sync", LIMIT, || cluster.has_health("healthy"));
         cluster.assert_copies_equal();
 
-        // The room with the leader and the guest burns.
+        // The room with the guest burns.
         let host = cluster.wait_vm_runs("web", None);
         let [burnt, left] = rooms_from(host);
         let mut plan = WritePlan::through(&cluster, left[1]);
