@@ -55,7 +55,8 @@ pub struct Global {
 #[derive(Clone)]
 pub struct Context {
     pub flags: Flags,
-    asker: Asker,
+    /// `None` sends requests without a question, and without the dry run that a question may need.
+    asker: Option<Asker>,
     pins: Pins,
     global: Rc<Global>,
     is_dry_run: bool,
@@ -64,7 +65,7 @@ pub struct Context {
 
 impl Context {
     pub fn new(global: Global, flags: Flags) -> Self {
-        let asker = Asker { yes: global.yes, json: global.json, ..Asker::default() };
+        let asker = Some(Asker { yes: global.yes, json: global.json, ..Asker::default() });
         Self { flags, asker, pins: Pins::default(), global: global.into(), is_dry_run: false, revision: None }
     }
 
@@ -94,8 +95,13 @@ impl Context {
     }
     /// Returns a context for a request that may need confirmation. The prompt shows `facts`, and may ask to type `name`.
     pub fn about(&self, name: &str, facts: &str) -> Self {
-        let asker = Asker { name: Some(name.into()), facts: facts.into(), ..self.asker.clone() };
+        let asker =
+            self.asker.clone().map(|old| Asker { name: Some(name.into()), facts: facts.into(), ..old });
         Self { asker, ..self.clone() }
+    }
+    /// Returns a context that never asks, unless `may_ask` is true.
+    pub fn asking(&self, may_ask: bool) -> Self {
+        Self { asker: self.asker.clone().filter(|_| may_ask), ..self.clone() }
     }
     /// Returns true if the output must be JSON.
     pub fn json(&self) -> bool {
@@ -127,8 +133,10 @@ impl Context {
     pub fn client(&self) -> Result<Client, Failure> {
         // A closed stream must not fail the command.
         let show = |text: &str| _ = writeln!(stderr(), "Still working: {}.", crate::output::printable(text));
-        let asker = self.asker.clone();
-        let client = self.select_host()?.with_questions(Arc::new(move |question| asker.ask(question)));
+        let mut client = self.select_host()?;
+        if let Some(asker) = self.asker.clone() {
+            client = client.with_questions(Arc::new(move |question| asker.ask(question)));
+        }
         let client = client.with_pins(self.pins.clone()).if_match(self.revision.clone());
         let client = if self.json() { client } else { client.with_progress(show) };
         Ok(if self.is_dry_run { client.dry_run() } else { client })

@@ -5,6 +5,7 @@ use crate::global::Context;
 use crate::host_names::HostNames;
 use crate::{output, value};
 use clap::Subcommand;
+use holdfast_api::domains::{DOMAIN_WHAT_IF, DomainLoss};
 use holdfast_api::ha::{CHANGE_HA, ChangeHa, DISARM, Disarm, HA, HaStatus, WHAT_IF};
 use holdfast_api::maintenance::VmRelocation;
 use std::time::Duration;
@@ -17,12 +18,16 @@ pub enum Ha {
   holdfast ha show
   holdfast --json ha show | jq '.unprotected_vms | length'")]
     Show,
-    /// Show what would happen to a host's virtual machines if it failed
+    /// Show what would happen to the virtual machines of a host or a failure domain if it failed
     #[command(after_help = "Examples:
-  holdfast ha what-if beta")]
+  holdfast ha what-if beta
+  holdfast ha what-if --domain rack2")]
     WhatIf {
-        /// Host ID or name
+        /// Host ID or name; with --domain, the name of a failure domain
         name: String,
+        /// Let a whole failure domain fail
+        #[arg(long)]
+        domain: bool,
     },
     /// Set how long a host may be down before its virtual machines restart elsewhere
     #[command(after_help = "Examples:
@@ -58,7 +63,11 @@ impl Ha {
         let disarm = |seconds| context.send(&DISARM, (), &Disarm { seconds });
 
         let status = match self {
-            Ha::WhatIf { name } => {
+            Ha::WhatIf { name, domain: true } => {
+                let loss = context.ask(&DOMAIN_WHAT_IF, &name)?;
+                return output::done(context.json(), &loss, &domain_text(&loss, &names));
+            }
+            Ha::WhatIf { name, domain: false } => {
                 let loss = context.ask(&WHAT_IF, &name)?;
                 if context.json() {
                     return output::json(&loss);
@@ -87,6 +96,21 @@ const COLUMNS: [&str; 3] = ["VM", "RESTARTS", "REASON"];
 fn row(vm: &VmRelocation, names: &HostNames) -> [String; 3] {
     let starts = vm.to.map_or_else(|| "no".to_owned(), |to| format!("on {}", names.of(to)));
     [vm.vm.clone(), starts, crate::maintenance::remark(vm)]
+}
+
+fn domain_text(loss: &DomainLoss, names: &HostNames) -> String {
+    let control = if loss.keeps_majority { "keeps its majority" } else { "has no majority" };
+    let volumes = match loss.stopped_volumes.is_empty() {
+        true => "all continue".into(),
+        false => format!("these stop: {}", holdfast_types::text::name_some(&loss.stopped_volumes, 20)),
+    };
+    let facts = [("hosts", loss.hosts.join(", ")), ("control", control.into()), ("volumes", volumes)];
+
+    let vms = match loss.vms.is_empty() {
+        true => "These hosts run no virtual machines.".into(),
+        false => output::table_text(COLUMNS, loss.vms.iter().map(|vm| row(vm, names)).collect()),
+    };
+    format!("{}\n\n{vms}", output::fields(9, &facts))
 }
 
 fn text(status: &HaStatus, names: &HostNames) -> String {

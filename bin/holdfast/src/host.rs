@@ -186,14 +186,17 @@ Nothing restarts, and the host may be down. Its ID and the system's hostname sta
   holdfast host set beta --failure-domain rack2
   holdfast host set beta --failure-domain ''
 
-In a cluster of more than seven hosts, the control plane spreads its voters over the failure
-domains. The copies of volumes are not placed by them.")]
+The names alone only spread the votes of a cluster with more than seven hosts. After
+`holdfast domain spread on`, copies follow too, and this command first shows how many will move.")]
     Set {
         /// Host ID or name
         name: String,
         /// Name of the rack or room; empty for none
         #[arg(long, value_name = "NAME")]
         failure_domain: String,
+        /// Show how much would move, without changing anything
+        #[arg(long)]
+        dry_run: bool,
     },
     /// List the hosts
     #[command(after_help = "Examples:
@@ -287,11 +290,8 @@ impl Host {
                 output::done(context.json(), &done, &said)
             }
 
-            Host::Set { name, failure_domain } => {
-                let said = format!("Host {name} is changed.");
-                let request = hosts::ChangeHost { failure_domain };
-                let done = context.send(&CHANGE_HOST, &name, &request)?;
-                output::done(context.json(), &done, &said)
+            Host::Set { name, failure_domain, dry_run } => {
+                set_domain(context, &name, failure_domain, dry_run)
             }
 
             Host::Ls => {
@@ -312,6 +312,16 @@ impl Host {
             }
         }
     }
+}
+
+fn set_domain(context: &Context, name: &str, failure_domain: String, dry_run: bool) -> Result<(), Failure> {
+    // Nothing moves unless the cluster spreads, and version 0.1 has no dry run for the question.
+    let spreads = context.ask(&STATUS, ())?.whole.domains.is_some_and(|domains| domains.spread);
+    let request = hosts::ChangeHost { failure_domain };
+    let done = context.asking(spreads).dry_run(dry_run).send(&CHANGE_HOST, name, &request)?;
+
+    let verb = if dry_run { "would be" } else { "is" };
+    crate::domain::report(context, &done, dry_run, &format!("Host {name} {verb} changed."))
 }
 
 fn confirm_off(context: &Context, name: &str) -> Result<(), Failure> {

@@ -93,8 +93,15 @@ impl Join {
                  lists them; raise them with `holdfast vm set` or `holdfast volume set` and --copies."
             ),
         };
+        let domain = match done.needs_domain {
+            true => format!(
+                "\nIt gets no copies until it has a failure domain: run `holdfast host set {} --failure-domain NAME`.",
+                options.name
+            ),
+            false => String::new(),
+        };
         output::line(&format!(
-            "This host has joined cluster {} as {}{role}.{outgrown}\n\n{}",
+            "This host has joined cluster {} as {}{role}.{outgrown}{domain}\n\n{}",
             done.cluster_name,
             options.name,
             start_advice(context)

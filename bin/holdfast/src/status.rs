@@ -72,8 +72,9 @@ fn text(status: &cluster::Status, summary: &str) -> String {
 
     let segments = whole.segments;
     let rebuild = whole.rebuild.map(rebuild_line).unwrap_or_default();
+    let domains = whole.domains.as_ref().map(crate::domain::promise_text).unwrap_or_default();
     let mut text = format!(
-        "cluster   {} ({})\nhealth    {}\ncontrol   {leader}\nsegments  {}: {} healthy, {} degraded, {} resyncing, {} stalled\n{rebuild}{summary}\n",
+        "cluster   {} ({})\nhealth    {}\ncontrol   {leader}\nsegments  {}: {} healthy, {} degraded, {} resyncing, {} stalled\n{rebuild}{domains}{summary}\n",
         whole.name,
         whole.cluster,
         output::api_name(&whole.health),

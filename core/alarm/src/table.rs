@@ -11,6 +11,7 @@ const HOST_EFFECTS: &[Code] = &[
     CopiesUnplaceable,
     WritesBlocked,
     HaNoCapacity,
+    DomainUnprotected,
     RuleBroken,
     VmPending,
     VmDown,
@@ -249,6 +250,12 @@ codes! {
         title: "Failover capacity is reduced",
         impact: "After a host failure, the VMs with the lowest priority may stay pending.",
         advice: "add a host or memory, or stop unneeded VMs; `holdfast ha show` lists the affected VMs",
+    }
+    // Allow time for a reboot, and for the pauses between moves.
+    DomainUnprotected = "domain-unprotected", Warning after 900 s, Healthy {
+        title: "Not every failure domain may fail",
+        impact: "The loss of one rack or room may stop volumes or VMs, and may lose acknowledged writes.",
+        advice: "`holdfast domain ls` lists what is missing",
     }
     HaDisarmed = "ha-disarmed", Info after 0 s, Healthy {
         title: "High availability is disarmed",

@@ -119,6 +119,7 @@ pub use segments::copies::Tombstone;
 pub use segments::damage::{CopyCondition, CopyReport, segments_to_salvage};
 pub use segments::departures::Departures;
 pub use segments::differences::Difference;
+pub use segments::exposure::{Exposure, misplaced_copies};
 pub use segments::gone::LostBlocks;
 pub use segments::loss::{Loss, losses, losses_without};
 pub use segments::outages::{CopyKey, ExpiredOutages, OutageTracker};

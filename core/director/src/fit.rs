@@ -34,7 +34,7 @@ pub enum NoRoom {
     NoHypervisor(String),
     /// The VM needs more bytes of memory than the largest host offers.
     Memory { wanted: u64, largest: u64 },
-    /// The cluster could no longer restart all VMs after a host failure.
+    /// The cluster could no longer restart all VMs after the failure of a host, or of a domain if it spreads over them.
     Failover,
     /// The named VM could not start again.
     StaysOff { name: String, reason: PendingReason },

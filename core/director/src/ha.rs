@@ -1,16 +1,57 @@
-//! High-availability analysis. Predicts where a host's VMs would restart if it died, and whether they would
-//! all fit. Also lets an isolated host determine whether its VMs may have been restarted elsewhere.
+//! High-availability analysis. Predicts where the VMs of a host or a failure domain would restart if it died, and whether
+//! they would all fit. Also lets an isolated host determine whether its VMs may have been restarted elsewhere.
 
 use crate::HostIndex;
 use crate::migration::PlannedMigration;
-use crate::outage::has_majority_without;
+use crate::outage::{has_majority_without, responding_voters};
+use crate::promise::{hosts_without_domain, working_domains};
 use crate::waiting::keeps_room;
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 use holdfast_cluster::{ClusterMap, DesiredState, UnixSeconds, Vm};
-use holdfast_types::{HostId, VolumeId};
+use holdfast_types::{HostId, SnapshotId, VolumeId};
+
+/// The hosts that are assumed to fail together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureUnit<'a> {
+    Host(HostId),
+    /// A failure domain, with the hosts that have none and may stand in it.
+    Domain(&'a str),
+}
+
+impl FailureUnit<'_> {
+    pub(crate) fn hosts(self, map: &ClusterMap) -> Vec<HostId> {
+        match self {
+            Self::Host(host) => vec![host],
+            Self::Domain(name) => {
+                let named = map.members().filter(|host| host.failure_domain.as_deref() == Some(name));
+                named.chain(hosts_without_domain(map)).map(|host| host.id).collect()
+            }
+        }
+    }
+
+    pub fn describe(self, map: &ClusterMap) -> String {
+        match self {
+            Self::Host(host) => map.host_name(host),
+            Self::Domain(name) => format!("domain {name}"),
+        }
+    }
+
+    /// Returns the command that predicts this failure.
+    pub fn what_if(self, map: &ClusterMap) -> String {
+        match self {
+            Self::Host(host) => format!("holdfast ha what-if {}", map.host_name(host)),
+            Self::Domain(name) => format!("holdfast ha what-if --domain {name}"),
+        }
+    }
+}
+
+/// Returns true if the failover capacity must cover a whole domain. No reserve could cover the only one.
+pub fn reserves_for_domains(map: &ClusterMap) -> bool {
+    map.spreads_over_domains && working_domains(map).len() > 1
+}
 
 /// Predicts where the VMs of `host` would restart if it died now. None restarts unless the other `voters`
 /// keep a majority.
@@ -22,17 +63,54 @@ pub fn predict_failover(
 ) -> Vec<PlannedMigration> {
     let hosts = with_kept_room(map);
     let vms = vms_by_host(&hosts).remove(&host).unwrap_or_default();
-    restart(hosts.without(host), vms, Outage::of(map, voters, host), clock).map(planned).collect()
+    restart(hosts.without(&[host]), vms, Outage::of(map, voters, host), clock).map(planned).collect()
 }
 
-/// The effects of one host's failure, apart from the loss of its capacity.
+/// The predicted effects of a failure domain's loss.
+#[derive(Clone, Debug)]
+pub struct DomainLoss {
+    pub hosts: Vec<HostId>,
+    pub keeps_majority: bool,
+    /// The volumes whose I/O would wait.
+    pub stopped: BTreeSet<VolumeId>,
+    pub vms: Vec<PlannedMigration>,
+}
+
+/// Predicts what would happen if a domain failed now. The cluster need not spread over its domains.
+pub fn predict_domain_loss(
+    map: &ClusterMap,
+    voters: &[HostId],
+    domain: &str,
+    clock: UnixSeconds,
+) -> DomainLoss {
+    let failed = FailureUnit::Domain(domain).hosts(map);
+    let keeps_majority = 2 * responding_voters(map, voters, &failed) > voters.len();
+    let stopped = map.volumes_stopped_by(&failed);
+    let outage =
+        Outage { extent: Extent::Domain, lacks_majority: !keeps_majority, lost_volumes: stopped.clone() };
+
+    let hosts = HostIndex::with_waiting_placed(map);
+    let vms = vms_on(&vms_by_host(&hosts), &failed);
+    let vms = restart(hosts.without(&failed), vms, outage, clock).map(planned).collect();
+    DomainLoss { hosts: failed, keeps_majority, stopped, vms }
+}
+
+/// The effects of a failure, apart from the loss of capacity.
 #[derive(Default)]
 struct Outage {
-    /// The failed host, or `None` if only capacity is examined.
-    host: Option<HostId>,
+    extent: Extent,
     lacks_majority: bool,
-    /// The volumes with data that only this host has.
+    /// The volumes with data that the other hosts cannot serve.
     lost_volumes: BTreeSet<VolumeId>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Extent {
+    /// Only the capacity is examined.
+    #[default]
+    Capacity,
+    Host,
+    Domain,
 }
 
 impl Outage {
@@ -40,11 +118,47 @@ impl Outage {
         let only_here =
             map.segments.on_host(host).filter(|info| info.active.set.iter().all(|copy| copy.host == host));
         Self {
-            host: Some(host),
+            extent: Extent::Host,
             lacks_majority: !has_majority_without(map, voters, host),
             lost_volumes: only_here.map(|info| info.key.segment.volume).collect(),
         }
     }
+
+    /// Returns the reason why the VM would not restart, whatever room the other hosts have.
+    fn obstacle(&self, hosts: &HostIndex, vm: &Vm) -> Option<String> {
+        let is_lost = |volume| self.lost_volumes.contains(&volume);
+        let why = match self.extent {
+            Extent::Capacity => return None,
+            Extent::Host if self.lacks_majority => {
+                "the control plane would have no majority without this host"
+            }
+            Extent::Domain if self.lacks_majority => {
+                "the control plane would have no majority without this domain"
+            }
+            Extent::Host if vm.spec.volumes().any(is_lost) => {
+                "this host has the only copy of some of its data"
+            }
+            Extent::Domain if needed_volumes(hosts.map, vm).any(is_lost) => {
+                "some of its data has too few current copies outside this domain"
+            }
+            Extent::Host | Extent::Domain => {
+                let host = hosts.source_of(vm).filter(|_| hosts.pinned_host(vm).is_none())?;
+                return needs_confirmation(hosts.map, host, vm).then(|| {
+                    let name = hosts.map.host_name(host);
+                    format!("its guest may keep running, so it waits for `holdfast host confirm-off {name}`")
+                });
+            }
+        };
+        Some(why.into())
+    }
+}
+
+/// Returns the VM's disks and CD-ROMs, and the volumes from which they inherit blocks.
+pub(crate) fn needed_volumes(map: &ClusterMap, vm: &Vm) -> impl Iterator<Item = VolumeId> {
+    let own = vm.spec.volumes().chain(map.cdrom_volumes(&vm.spec.settings));
+    let with_origins =
+        |volume| core::iter::successors(Some(SnapshotId::live(volume)), |it| map.origin_at(*it));
+    own.flat_map(with_origins).map(|state| state.volume)
 }
 
 /// Returns each VM that would not restart if its host died, paired with that host. Pinned VMs are excluded.
@@ -53,34 +167,68 @@ pub fn unprotected_vms(
     voters: &[HostId],
     clock: UnixSeconds,
 ) -> Vec<(HostId, PlannedMigration)> {
-    left_behind(map, |host| Outage::of(map, voters, host), clock).collect()
+    let hosts = with_kept_room(map);
+    let running = vms_by_host(&hosts).into_iter().filter(|(host, _)| is_running(map, *host));
+    let left_by = |(host, vms)| {
+        let restarts = restart(hosts.without(&[host]), vms, Outage::of(map, voters, host), clock);
+        restarts.filter(is_left_behind).map(move |left| (host, planned(left)))
+    };
+    running.flat_map(left_by).collect()
 }
 
-/// Returns the part of [`unprotected_vms`] that no other host has the capacity for. Hosts are examined in ID
-/// order, and only as far as the caller reads. A VM whose strict rules allow no other host lacks no capacity.
+/// Returns the VMs that no other host has the capacity for, if their host fails, or their domain in a cluster that spreads
+/// over domains. The units are examined in order, and only as far as the caller reads. A VM whose strict rules allow no
+/// other host lacks no capacity.
 pub fn vms_without_capacity(
     map: &ClusterMap,
     clock: UnixSeconds,
-) -> impl Iterator<Item = (HostId, PlannedMigration)> {
-    let hosts = core::cell::LazyCell::new(move || HostIndex::new(map));
-    left_behind(map, |_| Outage::default(), clock).filter(move |(host, left)| {
-        map.rules.is_empty() || !hosts.without(*host).is_banned_everywhere(&map.vms[&left.vm])
+) -> impl Iterator<Item = (FailureUnit<'_>, PlannedMigration)> {
+    stranded_vms(with_kept_room(map), clock).filter(|it| !it.is_banned).map(|it| (it.unit, it.vm))
+}
+
+/// A VM with high availability that would find no host after a failure.
+pub(crate) struct Stranded<'a> {
+    pub unit: FailureUnit<'a>,
+    pub vm: PlannedMigration,
+    /// True if strict rules keep it off all remaining hosts.
+    pub is_banned: bool,
+}
+
+pub(crate) fn stranded_vms<'a>(
+    hosts: HostIndex<'a>,
+    clock: UnixSeconds,
+) -> impl Iterator<Item = Stranded<'a>> {
+    let map = hosts.map;
+    let by_host = vms_by_host(&hosts);
+    let units: Vec<FailureUnit> = match reserves_for_domains(map) {
+        true => working_domains(map).into_iter().map(FailureUnit::Domain).collect(),
+        false => {
+            by_host.keys().copied().filter(|host| is_running(map, *host)).map(FailureUnit::Host).collect()
+        }
+    };
+
+    units.into_iter().flat_map(move |unit| {
+        let failed = unit.hosts(map);
+        let rest = core::cell::LazyCell::new(|| hosts.without(&failed));
+        let restarts = restart(hosts.without(&failed), vms_on(&by_host, &failed), Outage::default(), clock);
+        let stranded = restarts.filter(is_left_behind).map(|left| {
+            let is_banned = !map.rules.is_empty() && rest.is_banned_everywhere(left.0);
+            Stranded { unit, vm: planned(left), is_banned }
+        });
+        stranded.collect::<Vec<_>>()
     })
 }
 
-fn left_behind(
-    map: &ClusterMap,
-    outage_of: impl Fn(HostId) -> Outage,
-    clock: UnixSeconds,
-) -> impl Iterator<Item = (HostId, PlannedMigration)> {
-    let hosts = with_kept_room(map);
-    let is_running = |host: &HostId| map.capabilities(*host).is_some() && map.is_responsive(*host);
-    let by_host = vms_by_host(&hosts);
-    by_host.into_iter().filter(move |(host, _)| is_running(host)).flat_map(move |(host, vms)| {
-        let restarts = restart(hosts.without(host), vms, outage_of(host), clock);
-        let left = restarts.filter(|(vm, to, _)| to.is_err() && vm.spec.settings.high_availability);
-        left.map(|left| (host, planned(left))).collect::<Vec<_>>()
-    })
+fn is_running(map: &ClusterMap, host: HostId) -> bool {
+    map.capabilities(host).is_some() && map.is_responsive(host)
+}
+
+fn is_left_behind((vm, to, _): &Restart) -> bool {
+    to.is_err() && vm.spec.settings.high_availability
+}
+
+fn vms_on<'a>(by_host: &BTreeMap<HostId, Vec<&'a Vm>>, hosts: &[HostId]) -> Vec<&'a Vm> {
+    hosts.iter().filter_map(|host| by_host.get(host)).flatten().copied().collect()
 }
 
 /// Returns the index in which a VM that keeps its room counts as running there, as it does between its crashes.
@@ -110,19 +258,7 @@ fn restart<'a>(
 ) -> impl Iterator<Item = Restart<'a>> {
     vms.sort_by_cached_key(|vm| hosts.start_rank(vm));
     vms.into_iter().map(move |vm| {
-        if outage.lacks_majority {
-            return (vm, Err("the control plane would have no majority without this host".to_string()), None);
-        }
-        if vm.spec.volumes().any(|volume| outage.lost_volumes.contains(&volume)) {
-            return (vm, Err("this host has the only copy of some of its data".to_string()), None);
-        }
-        if let Some(host) = outage.host
-            && hosts.pinned_host(vm).is_none()
-            && needs_confirmation(hosts.map, host, vm)
-        {
-            let name = hosts.map.host_name(host);
-            let why =
-                format!("its guest may keep running, so it waits for `holdfast host confirm-off {name}`");
+        if let Some(why) = outage.obstacle(&hosts, vm) {
             return (vm, Err(why), None);
         }
         let to = hosts.place(vm, clock).inspect(|host| hosts.start(vm, *host));

@@ -33,8 +33,8 @@ pub struct HostIndex<'a> {
     pub start_graph: alloc::sync::Arc<holdfast_cluster::StartGraph<'a>>,
     /// The hosts, ordered by host ID.
     hosts: Vec<HostLoad<'a>>,
-    /// A host that counts as down, whatever the map says.
-    pub(crate) failed: Option<HostId>,
+    /// The hosts that count as down, whatever the map says.
+    pub(crate) failed: Vec<HostId>,
     /// True if some host has KVM. Hosts without it then start no VMs.
     requires_kvm: bool,
     pub(crate) network_faults: NetworkFaults<'a>,
@@ -73,7 +73,7 @@ impl<'a> HostIndex<'a> {
             map,
             start_graph: holdfast_cluster::StartGraph::new(map).into(),
             hosts: Vec::new(),
-            failed: None,
+            failed: Vec::new(),
             requires_kvm: has_kvm(map),
             network_faults: NetworkFaults::new(map),
             rules: RuleBook::new(map).into(),
@@ -397,11 +397,16 @@ impl<'a> HostIndex<'a> {
         }
     }
 
-    /// Returns the index as it would be if `host` were down.
-    pub(crate) fn without(&self, host_id: HostId) -> Self {
-        let mut index = Self { failed: Some(host_id), waiting: Arc::default(), ..self.clone() };
-        index.exclude(host_id);
+    /// Returns the index as it would be if these hosts were down.
+    pub(crate) fn without(&self, failed: &[HostId]) -> Self {
+        let mut index = Self { failed: failed.to_vec(), waiting: Arc::default(), ..self.clone() };
+        failed.iter().for_each(|host| index.exclude(*host));
         index
+    }
+
+    /// Returns the memory that further VMs may use on a host.
+    pub fn free_mib_on(&self, host: HostId) -> u64 {
+        self.host(host).map_or(0, HostLoad::free_mib)
     }
 
     /// Excludes the host from all further placements.
@@ -437,7 +442,7 @@ impl<'a> HostIndex<'a> {
     fn is_up(&self, host: HostId) -> bool {
         let is_up =
             self.map.hosts.get(&host).is_some_and(|n| n.state == HostState::Up && n.service.fault.is_none());
-        is_up && self.failed != Some(host)
+        is_up && !self.failed.contains(&host)
     }
 }
 

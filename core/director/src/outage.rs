@@ -11,13 +11,17 @@ pub fn has_majority_without(map: &ClusterMap, voters: &[HostId], host: HostId) -
 
 /// Returns the number of new voters that give the running ones a majority without `host`.
 pub fn hosts_needed_without(map: &ClusterMap, voters: &[HostId], host: HostId) -> usize {
+    (voters.len() + 1).saturating_sub(2 * responding_voters(map, voters, &[host]))
+}
+
+/// Returns the number of `voters` that would still respond and write without the `failed` hosts.
+pub(crate) fn responding_voters(map: &ClusterMap, voters: &[HostId], failed: &[HostId]) -> usize {
     let responds = |voter: &&HostId| {
         map.hosts
             .get(voter)
             .is_some_and(|n| n.state.is_responsive() && n.service.fault != Some(HostFault::CannotWrite))
     };
-    let running = voters.iter().filter(|voter| **voter != host).filter(responds).count();
-    (voters.len() + 1).saturating_sub(2 * running)
+    voters.iter().filter(|voter| !failed.contains(voter)).filter(responds).count()
 }
 
 /// Returns the volumes whose I/O waits, and which have a copy on `host` that cannot be reached.

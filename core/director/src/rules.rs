@@ -170,10 +170,10 @@ impl<'a> HostIndex<'a> {
     /// Returns `None` for a VM that has no process, or whose host is down.
     pub(crate) fn position_of(&self, vm: &Vm) -> Option<Position> {
         if let Some(planned) = self.planned.get(&vm.id) {
-            return Some(*planned).filter(|at| self.failed != Some(at.host));
+            return Some(*planned).filter(|at| !self.failed.contains(&at.host));
         }
         let run = vm.run?;
-        let is_up = |host: &HostId| self.failed != Some(*host) && self.map.is_responsive(*host);
+        let is_up = |host: &HostId| !self.failed.contains(host) && self.map.is_responsive(*host);
         let owner = Some(run.host).filter(is_up);
         let other = vm.migration.map(|it| it.host).filter(is_up);
         let (source, target) = if run.loading_memory { (other, owner) } else { (owner, owner.and(other)) };

@@ -158,6 +158,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(client_problems(facts, &found));
     found.extend(crate::shutdown::forced_off(map, facts.now));
     found.extend(check_backups(map, facts.now));
+    found.extend(crate::promise_problem::broken_promise(facts));
 
     found.extend(raft_write_problems(facts));
     found.extend(hosts(map, facts.hosts, facts.now));

@@ -18,6 +18,7 @@ mod first_seen;
 mod guard_problems;
 mod host_problems;
 mod path_problems;
+mod promise_problem;
 mod rebuild;
 mod rehearsal_problems;
 mod restarts;

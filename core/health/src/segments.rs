@@ -6,7 +6,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, Problem, Subject};
-use holdfast_cluster::{ClusterMap, ShutdownPhase};
+use holdfast_cluster::{ClusterMap, Exposure, ShutdownPhase};
 use holdfast_types::{SegmentInfo, VolumeId, write_quorum};
 
 /// Maximum number of volumes named in one problem summary.
@@ -17,6 +17,7 @@ const MAX_LISTED_NAMES: usize = 5;
 pub struct SegmentHealth {
     by_volume: BTreeMap<VolumeId, UnhealthySegments>,
     pub backlog: Backlog,
+    pub exposure: Exposure,
     is_halted: bool,
 }
 
@@ -103,6 +104,7 @@ impl SegmentHealth {
         }
         Self {
             backlog,
+            exposure: Exposure::of(map),
             by_volume: by_volume.into_iter().collect(),
             is_halted: map.shutdown.phase == ShutdownPhase::Halted,
         }

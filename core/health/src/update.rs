@@ -82,7 +82,7 @@ pub(crate) fn excuse(map: &ClusterMap, problems: &mut [Problem]) {
                 matches!(map.update.step, UpdateStep::Rebooting | UpdateStep::Settling)
             }
             Code::HostStopped => map.rebooting_host().is_some() && problem.subject.hosts().eq([host]),
-            code => matches!(code, Code::HaNoCapacity | Code::RuleBroken),
+            code => matches!(code, Code::HaNoCapacity | Code::RuleBroken | Code::DomainUnprotected),
         };
         if is_expected && !raised.contains(&problem.key()) {
             problem.severity = Severity::Info;

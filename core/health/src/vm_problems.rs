@@ -182,18 +182,25 @@ fn check_vm(map: &ClusterMap, hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) 
     }
 }
 
-/// Returns a problem for the first host whose failure would leave a VM without a place to run. Single-host
+/// Returns a problem for the first host or domain whose failure would leave a VM without a place to run. Single-host
 /// clusters are exempt.
 fn failover_capacity_problem(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
     if map.all_capabilities().count() < 2 {
         return None;
     }
     let mut losses = ha::vms_without_capacity(map, now);
-    let (host, first) = losses.next()?;
-    let others = losses.take_while(|(of, _)| *of == host).map(|(_, vm)| vm.name);
+    let (unit, first) = losses.next()?;
+    let others = losses.take_while(|(of, _)| *of == unit).map(|(_, vm)| vm.name);
     let names = holdfast_types::text::name_some([first.name].into_iter().chain(others), 1);
-    let what = format!("if {} failed, virtual machine {names} could not be restarted", map.host_name(host));
-    Some(Problem::new(Code::HaNoCapacity, Subject::cluster(), what))
+    let what = format!("if {} failed, virtual machine {names} could not be restarted", unit.describe(map));
+    let problem = Problem::new(Code::HaNoCapacity, Subject::cluster(), what);
+    Some(match unit {
+        ha::FailureUnit::Host(_) => problem,
+        ha::FailureUnit::Domain(_) => problem.advice(format!(
+            "add hosts or memory to the other domains, or stop unneeded VMs; `{}` lists the affected VMs",
+            unit.what_if(map)
+        )),
+    })
 }
 
 #[cfg(test)]

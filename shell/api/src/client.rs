@@ -242,10 +242,12 @@ impl Client {
         };
 
         let mut losses: Vec<String> = Vec::new();
-        if risk.dangers.contains(&Danger::LOSSES) {
+        if risk.dangers.iter().any(Danger::needs_dry_run) {
             let mut plan: Map<String, Value> =
                 parse(&self.clone().dry_run().exchange(request.clone()).await?.body)?;
-            losses = serde_json::from_value(plan.remove("losses").unwrap_or_default())
+            losses = plan
+                .remove("losses")
+                .map_or(Ok(losses), serde_json::from_value)
                 .map_err(|e| not_understood(&e))?;
         }
         if let Some(question) = risk.question(&losses) {

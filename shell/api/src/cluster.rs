@@ -41,6 +41,9 @@ pub struct Cluster {
     pub segments: SegmentCounts,
     /// The copies that have yet to be built; null if there are none.
     pub rebuild: Option<Rebuild>,
+    /// The answer to the question whether any one failure domain may fail; omitted if no host has a domain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domains: Option<crate::domains::DomainPromise>,
 }
 
 /// The copies that are missing or must leave an evacuating disk.

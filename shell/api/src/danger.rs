@@ -43,6 +43,14 @@ impl Danger {
     /// The danger of a route whose dry run lists `losses`. Those sentences are the warning.
     pub const LOSSES: Self = Self { harm: Harm::Irreversible, warning: "", condition: Condition::Losses };
 
+    /// Like [`Self::LOSSES`], for a change that can be undone. The sentences say what it costs.
+    pub(crate) const COSTS: Self = Self { harm: Harm::Disruptive, ..Self::LOSSES };
+
+    /// Returns true if the question needs the `losses` of a dry run.
+    pub fn needs_dry_run(&self) -> bool {
+        self.condition == Condition::Losses
+    }
+
     pub(crate) const fn disruptive(warning: &'static str) -> Self {
         Self { harm: Harm::Disruptive, warning, condition: Condition::Always }
     }

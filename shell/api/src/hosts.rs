@@ -168,7 +168,8 @@ pub struct DeclaredLost {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChangeHost {
-    /// The rack or room with which the host may fail. Voters are spread over these. An empty name sets none.
+    /// The rack or room with which the host may fail. Copies may move if the cluster spreads over these. An empty name
+    /// sets none.
     pub failure_domain: String,
 }
 
@@ -213,8 +214,10 @@ pub const EXPEL_HOST: Endpoint<String, Empty, DeclareLost, Expulsion> = Endpoint
 ]);
 pub const RENAME_HOST: Endpoint<String, Empty, RenameHost, Empty> =
     Endpoint::put("/v1/hosts/{host}/name", Role::Admin, "Rename a host, which may be down").harmless();
-pub const CHANGE_HOST: Endpoint<String, Empty, ChangeHost, Empty> =
-    Endpoint::patch("/v1/hosts/{host}", Role::Admin, "Set a host's failure domain").harmless();
+pub const CHANGE_HOST: Endpoint<String, Empty, ChangeHost, crate::domains::DomainsChanged> =
+    Endpoint::patch("/v1/hosts/{host}", Role::Admin, "Set a host's failure domain")
+        .dry_run()
+        .dangerous(&[Danger::COSTS]);
 pub const HOSTS: Endpoint<(), ListQuery, Empty, List<Host>> =
     Endpoint::get("/v1/hosts", "List hosts, sorted by ID").scoped(Scope::Filtered);
 pub const HOST: Endpoint<String, Empty, Empty, HostDetail> =

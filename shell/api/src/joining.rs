@@ -127,6 +127,9 @@ pub struct JoinAnswer {
     /// Number of volumes with fewer copies than new ones get from now on.
     #[serde(default)]
     pub outgrown_volumes: usize,
+    /// True if the host gets no copies until it has a failure domain.
+    #[serde(default)]
+    pub needs_domain: bool,
 }
 
 /// The address and identity of a host.

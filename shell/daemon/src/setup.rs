@@ -73,6 +73,8 @@ pub struct Joined {
     pub host: HostId,
     /// Number of volumes with fewer copies than new ones get from now on.
     pub outgrown_volumes: usize,
+    /// True if the host gets no copies until it has a failure domain.
+    pub needs_domain: bool,
 }
 
 /// The reason why a host could not be set up.
@@ -258,6 +260,7 @@ pub async fn join(
         cluster_name: answer.cluster_name,
         host: admitted.host,
         outgrown_volumes: answer.outgrown_volumes,
+        needs_domain: answer.needs_domain,
     })
 }
 

@@ -405,7 +405,7 @@ mod tests {
                 if let Some(field) = written["field"].as_str() {
                     assert!(has(&query, field) || has(&body, field), "{id} has no field {field}");
                 }
-                if *danger == Danger::LOSSES {
+                if Danger::needs_dry_run(danger) {
                     assert!(route.has_dry_run && has(&answer, "losses"), "{id} has no dry run with losses");
                 }
                 for name in written["warning"].as_str().unwrap().split(['{', '}']).skip(1).step_by(2) {

@@ -20,7 +20,7 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
         "POST /alarms/{alarm}/acknowledge", "POST /mutes", "DELETE /mutes/{mute}",
     ]),
     ("They follow a loss or damage that lasts, but each fault of a history passes.", &[
-        "POST /disks/{disk}/lost", "POST /hosts/{host}/lost", "POST /hosts/{host}/expel",
+        "POST /disks/{disk}/lost", "POST /hosts/{host}/lost", "POST /hosts/{host}/expel", "POST /domains/{domain}/lost",
         "POST /salvage", "POST /volumes/{volume}/salvage", "POST /volumes/{volume}/resolve",
         "POST /volumes/{volume}/check-differences", "DELETE /backup-targets/{target}/vanished",
     ]),

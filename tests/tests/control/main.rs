@@ -10,6 +10,7 @@ mod load;
 mod network_check;
 mod old_formats;
 mod partition;
+mod promise;
 mod quorum;
 mod raft_state_lost;
 mod recover;

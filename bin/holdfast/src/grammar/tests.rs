@@ -22,6 +22,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("task", "create set rm", "other commands start tasks, and a cancelled task stays listed"),
     ("join-token", "show set", "`ls` shows all of it, and a secret that was handed out must not gain time"),
     ("host", "create", "a host makes its own key, so `init` and `join` run on that host"),
+    ("domain", "create set rm", "a domain exists while `host set` has put a host into it"),
     ("cluster", "create ls rm", "`init` creates it, and a host belongs to only one"),
     ("cpu", "create ls set rm", "the baseline is computed from the hosts"),
     ("config", ALL, "it is a file that the operator edits"),

@@ -67,7 +67,7 @@ impl ClusterMap {
         })
     }
 
-    fn has_copy_reports(&self, volume: VolumeId) -> bool {
+    pub(super) fn has_copy_reports(&self, volume: VolumeId) -> bool {
         let first = self.copy_reports.range(SegmentId { volume, index: 0 }..).next();
         first.is_some_and(|(segment, _)| segment.volume == volume)
     }

@@ -9,6 +9,7 @@ pub(crate) mod departures;
 pub(crate) mod differences;
 pub(crate) mod evacuate;
 pub(crate) mod exchange;
+pub(crate) mod exposure;
 pub(crate) mod gone;
 pub(crate) mod loss;
 pub(crate) mod outages;

@@ -14,7 +14,7 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Maximum number of members of a segment: its copies, and the successor of a copy that is moving.
-const MAX_MEMBERS: usize = MAX_COPIES as usize + 1;
+pub(super) const MAX_MEMBERS: usize = MAX_COPIES as usize + 1;
 
 /// All segments of a cluster, ordered by ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

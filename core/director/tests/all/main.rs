@@ -16,6 +16,7 @@ mod moves;
 mod new_vm;
 mod outlook;
 mod policies;
+mod promise;
 mod protection;
 mod rehearsals;
 mod rules;

@@ -1,5 +1,6 @@
 //! Builds the API representation of the cluster from the cluster map, the consensus state and heartbeats.
 
+pub mod domains;
 mod revisions;
 pub mod schedules;
 
@@ -427,6 +428,7 @@ pub fn cluster_summary(
         problems,
         segments: segment_counts(map, segments),
         rebuild: None,
+        domains: None,
     }
 }
 
@@ -440,8 +442,9 @@ pub fn status(
     answered_by: HostId,
     problems: Vec<Problem>,
 ) -> Status {
+    let domains = domains::promise(map, &segments.exposure, voters, alone.is_none());
     Status {
-        whole: cluster_summary(map, segments, leader, alone, answered_by, problems),
+        whole: Cluster { domains, ..cluster_summary(map, segments, leader, alone, answered_by, problems) },
         hosts: hosts(map, leader.filter(|_| alone.is_none()), voters),
         pools: pools(map),
         volumes: volumes(map, segments).collect(),

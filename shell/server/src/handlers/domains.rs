@@ -1,21 +1,127 @@
 //! API handlers for failure domains.
 
+use super::hosts::losses_with;
+use super::maintenance::leaving;
 use crate::context::Context;
 use crate::routes::Routes;
-use holdfast_api::ApiError;
-use holdfast_api::domains::{CHANGE_DOMAINS, ChangeDomains};
-use holdfast_cluster::{Command, HostCommand};
+use holdfast_api::domains::{
+    CHANGE_DOMAINS, ChangeDomains, DOMAIN, DOMAIN_WHAT_IF, DOMAINS, Domain, DomainLoss, Domains,
+    DomainsChanged, LOSE_DOMAIN,
+};
+use holdfast_api::hosts::{DeclareLost, DeclaredLost};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{ClusterMap, Command, Exposure, HostCommand, SingleCommand};
+use holdfast_control::{unix_seconds, view};
+use holdfast_director::ha::predict_domain_loss;
+use holdfast_director::promise::{MAX_NAMED, hosts_without_domain};
+use holdfast_director::spread_plan::SpreadPlan;
 use holdfast_events::ClusterAction;
+use holdfast_types::HostId;
+use holdfast_types::text::name_some;
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&CHANGE_DOMAINS, |ask| ask.host.change_domains(ask.body))
+    routes
+        .on(&DOMAINS, |ask| ask.host.domains())
+        .on(&DOMAIN, |ask| ask.host.domain(ask.path))
+        .on(&DOMAIN_WHAT_IF, |ask| ask.host.domain_what_if(ask.path))
+        .on(&CHANGE_DOMAINS, |ask| ask.host.change_domains(ask.body))
+        .on(&LOSE_DOMAIN, |ask| ask.host.lose_domain(ask.path, ask.body))
+}
+
+fn no_such_domain(name: &str) -> ApiError {
+    ApiError::new(ErrorKind::NotFound, format!("no host is in failure domain {name:?}"))
+        .hint("list the domains with `holdfast domain ls`")
+}
+
+fn hosts_in(map: &ClusterMap, domain: &str) -> Result<Vec<HostId>, ApiError> {
+    let hosts = map.members().filter(|host| host.failure_domain.as_deref() == Some(domain));
+    Some(Vec::from_iter(hosts.map(|host| host.id)))
+        .filter(|it| !it.is_empty())
+        .ok_or_else(|| no_such_domain(domain))
 }
 
 impl Context {
-    async fn change_domains(self, ChangeDomains { spread: on }: ChangeDomains) -> Result<(), ApiError> {
+    async fn domains(self) -> Result<Domains, ApiError> {
+        let is_alone = view::Connectivity::now(&self.shared).lost_majority();
+        let confirmed = if is_alone { None } else { self.confirmed_map().await.ok() };
+        let is_current = confirmed.is_some();
+        let map = confirmed.unwrap_or_else(|| view::observed_map(&self.shared));
+
+        let voters = self.shared.control.metrics().voters;
+        Ok(Domains {
+            promise: view::domains::promise(&map, &Exposure::of(&map), &voters, is_current),
+            domains: view::domains::domains(&map, &voters),
+            plan: view::domains::plan(&map),
+        })
+    }
+
+    async fn domain(self, name: String) -> Result<Domain, ApiError> {
+        let all =
+            view::domains::domains(&view::observed_map(&self.shared), &self.shared.control.metrics().voters);
+        all.into_iter().find(|domain| domain.name == name).ok_or_else(|| no_such_domain(&name))
+    }
+
+    async fn domain_what_if(self, name: String) -> Result<DomainLoss, ApiError> {
+        let map = view::observed_map(&self.shared);
+        hosts_in(&map, &name)?;
+        let loss = predict_domain_loss(&map, &self.shared.control.metrics().voters, &name, unix_seconds());
+        Ok(DomainLoss {
+            hosts: loss.hosts.iter().map(|host| map.host_name(*host)).collect(),
+            keeps_majority: loss.keeps_majority,
+            stopped_volumes: loss
+                .stopped
+                .iter()
+                .filter_map(|id| Some(map.volumes.get(id)?.name.clone()))
+                .collect(),
+            vms: loss.vms.into_iter().map(leaving).collect(),
+        })
+    }
+
+    async fn change_domains(
+        self,
+        ChangeDomains { spread: on }: ChangeDomains,
+    ) -> Result<DomainsChanged, ApiError> {
+        let map = self.newest_map().await;
+        if let Some(first) = hosts_without_domain(&map).next().filter(|_| on) {
+            let names = name_some(hosts_without_domain(&map).map(|host| &host.name), MAX_NAMED);
+            return Err(ApiError::new(
+                ErrorKind::Refused,
+                format!("these hosts have no failure domain: {names}"),
+            )
+            .hint(format!(
+                "give each one a domain first: `holdfast host set {} --failure-domain NAME`",
+                first.name
+            )));
+        }
+
         self.propose(Command::Host(HostCommand::SpreadOverDomains { on })).await?;
         self.audit(ClusterAction::DomainSpread { on });
-        self.newest_map().await;
-        Ok(())
+        Ok(self.domains_changed().await)
+    }
+
+    /// Describes the moves that follow from this request's change.
+    pub(super) async fn domains_changed(&self) -> DomainsChanged {
+        let plan = view::domains::plan(&*self.newest_map().await);
+        DomainsChanged { losses: plan.iter().flat_map(|plan| plan.sentences.clone()).collect(), plan }
+    }
+
+    /// Declares all hosts of a domain lost, or none of them.
+    async fn lose_domain(
+        self,
+        name: String,
+        DeclareLost { accept_loss }: DeclareLost,
+    ) -> Result<DeclaredLost, ApiError> {
+        let before = self.newest_map().await;
+        let hosts = hosts_in(&before, &name)?;
+        let lose = |host: &HostId| SingleCommand::Host(HostCommand::Lost { host: *host, accept_loss });
+        self.propose_atomically(hosts.iter().map(lose).collect()).await?;
+        hosts.iter().for_each(|host| self.audit(ClusterAction::HostLost { host: *host, accept_loss }));
+
+        let after = self.newest_map().await;
+        let mut losses = losses_with(&before, &after, &hosts);
+        if after.spreads_over_domains {
+            losses.extend(SpreadPlan::of(&after).unspreadable_sentence(&after));
+        }
+        Ok(DeclaredLost { losses })
     }
 }

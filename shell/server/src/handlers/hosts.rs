@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::routes::Routes;
+use holdfast_api::domains::DomainsChanged;
 use holdfast_api::hosts::{
     CHANGE_HOST, CONFIRM_OFF, ChangeHost, DeclareLost, DeclaredLost, END_QUARANTINE, HOST, HOSTS, Host,
     HostDetail, LOSE_HOST, REMOVE_HOST, RENAME_HOST, STOP_HOST,
@@ -9,7 +10,7 @@ use holdfast_api::hosts::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::losses::Removed;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, HostCommand, ObjectType};
+use holdfast_cluster::{ClusterMap, Command, HostCommand, ObjectType};
 use holdfast_control::disks::encryption;
 use holdfast_control::membership::members::Stop;
 use holdfast_control::observe::load;
@@ -33,6 +34,17 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&END_QUARANTINE, |ask| ask.host.end_quarantine(ask.path))
         .on(&LOSE_HOST, |ask| ask.host.lose_host(ask.path, ask.body))
         .on(&REMOVE_HOST, |ask| ask.host.remove_host(ask.path))
+}
+
+/// Describes what the loss of `hosts` costs. Only the disks that work in `after` can take their copies.
+pub(super) fn losses_with(before: &ClusterMap, after: &ClusterMap, hosts: &[HostId]) -> Vec<String> {
+    let mut stale = before.stale_volumes();
+    stale.retain(|_, volume| hosts.iter().any(|host| volume.current_hosts.contains(host)));
+    let unplaceable = hosts.iter().find_map(|host| after.volume_needing_host(*host)).map(|volume| {
+        let name = &volume.name;
+        format!("Some copies cannot be rebuilt until you add a host, such as those of volume {name}.")
+    });
+    holdfast_health::stale_losses(before, &stale).into_iter().chain(unplaceable).collect()
 }
 
 impl Context {
@@ -111,7 +123,7 @@ impl Context {
     }
 
     /// Changes a host's settings. `host` is an ID or a name.
-    async fn change_host(self, host: String, request: ChangeHost) -> Result<(), ApiError> {
+    async fn change_host(self, host: String, request: ChangeHost) -> Result<DomainsChanged, ApiError> {
         let host = self.find_host(&host)?;
         let name = request.failure_domain;
         self.propose(Command::Host(HostCommand::SetFailureDomain {
@@ -120,7 +132,7 @@ impl Context {
         }))
         .await?;
         self.audit(ClusterAction::FailureDomainSet { host, name });
-        Ok(())
+        Ok(self.domains_changed().await)
     }
 
     async fn confirm_off(self, host: String) -> Result<(), ApiError> {
@@ -169,17 +181,9 @@ impl Context {
         let host = self.find_host(&host)?;
         let accept_loss = request.accept_loss;
         let map = self.newest_map().await;
-        let mut stale = map.stale_volumes();
-        stale.retain(|_, volume| volume.current_hosts.contains(&host));
-        let loss = map.volume_needing_host(host).map(|volume| {
-            let name = &volume.name;
-            format!("Some copies cannot be rebuilt until you add a host, such as those of volume {name}.")
-        });
         self.propose(Command::Host(HostCommand::Lost { host, accept_loss })).await?;
         self.audit(ClusterAction::HostLost { host, accept_loss: request.accept_loss });
-        Ok(DeclaredLost {
-            losses: holdfast_health::stale_losses(&map, &stale).into_iter().chain(loss).collect(),
-        })
+        Ok(DeclaredLost { losses: losses_with(&map, &map, &[host]) })
     }
 
     /// Permanently removes an unreachable host that holds no copies, including its disks and its control

@@ -200,6 +200,8 @@ impl Context {
 
         Ok(JoinAnswer {
             outgrown_volumes: outgrown,
+            needs_domain: after.spreads_over_domains
+                && holdfast_director::promise::hosts_without_domain(&after).any(|it| it.id == host),
             cluster: before.cluster.to_string(),
             cluster_name: before.name.clone(),
             host: host.0,

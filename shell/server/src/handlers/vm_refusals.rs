@@ -122,6 +122,11 @@ fn no_room(map: &ClusterMap, reason: NoRoom) -> ApiError {
             refused(&format!("virtual machine {name} could not start again: {}", reason.describe(map)))
                 .hint(format!("nothing was stopped; remove the cause, or accept the downtime with `holdfast vm shutdown {name}`"))
         }
+        NoRoom::Failover if holdfast_director::ha::reserves_for_domains(map) => {
+            refused("with this VM, the cluster could not restart all VMs after the loss of a failure domain").hint(
+                "give the VM less memory, add hosts, or accept the risk with `overcommit`; see `holdfast domain ls`",
+            )
+        }
         NoRoom::Failover => refused("with this VM, the cluster could not restart all VMs after a host failure").hint(
             "give the VM less memory, add a host, or accept the risk with `overcommit`; see `holdfast ha show`",
         ),

@@ -123,6 +123,7 @@ impl Context {
         let reports = &reports;
         let clock = unix_seconds();
         let voters = self.shared.control.metrics().voters;
+        summary.domains = view::domains::promise(&map, &segments.exposure, &voters, alone.is_none());
         let state = WatchedState { map: &map, segments, summary, leader, voters, reports, progress, clock };
         (Arc::new(state.objects()), map)
     }

@@ -60,7 +60,7 @@ pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may
 
 /// Returns the minimum size of the in-sync set S: 2 of 3 copies, 1 of 2, 1 of 1. Below this size, writes wait
 /// (replication.md H22).
-pub(super) const fn min_copies(copies: u8) -> u8 {
+pub(crate) const fn min_copies(copies: u8) -> u8 {
     copies.div_ceil(2)
 }
 

@@ -8,9 +8,11 @@ mod hardware;
 use super::vm_refusals::{explain, fits_a_host};
 use crate::context::Context;
 use crate::routes::Routes;
-use holdfast_alarm::{Problem, Severity};
+use holdfast_alarm::{Code, Problem, Severity};
 use holdfast_api::ApiError;
+use holdfast_api::cluster::Cluster;
 use holdfast_api::cluster_test::{CLUSTER_TEST, TEST_CLUSTER, TestCluster, TestReport, TestRow, Verdict};
+use holdfast_api::domains::DomainPromise;
 use holdfast_api::tasks::Task;
 use holdfast_cluster::{
     ClusterMap, Command, DesiredState, MAX_ANSWER_BYTES, TaskCommand, TaskId, TaskWork, TestGuest,
@@ -216,10 +218,13 @@ impl Test {
     /// Adds the cluster's problems that have no row yet.
     async fn check_health(&mut self) {
         let hosts = self.begin("checking the health").await.members().count();
-        let problems = match self.host.clone().status().await {
-            Ok(status) => status.whole.problems,
+        let Cluster { mut problems, domains, .. } = match self.host.clone().status().await {
+            Ok(status) => status.whole,
             Err(error) => return self.add("health", "cluster", error.into()),
         };
+
+        problems.retain(|problem| problem.code != Code::DomainUnprotected);
+        domains.iter().flat_map(promise_findings).for_each(|finding| self.add("domains", "cluster", finding));
 
         let mut findings = Vec::new();
         if hosts < SAFE_HOSTS {
@@ -243,6 +248,15 @@ impl Test {
         }
         findings.into_iter().for_each(|finding| self.add("health", "cluster", finding));
     }
+}
+
+fn promise_findings(promise: &DomainPromise) -> Vec<Finding> {
+    if promise.any_may_fail {
+        let exempt: String = promise.exempt.iter().map(|text| format!("; {text}")).collect();
+        return vec![Finding::ok(format!("any one failure domain may fail{exempt}"))];
+    }
+    let verdict = if promise.spread { Verdict::Warning } else { Verdict::Skipped };
+    promise.obstacles.iter().map(|it| Finding::new(verdict, &it.text, &it.advice)).collect()
 }
 
 /// Encodes a report so that it fits into a task. If necessary, equal outcomes share a row, the best ones first.

@@ -1,0 +1,255 @@
+//! Decides whether any one failure domain may fail, and otherwise names what is missing (docs/decisions/0184).
+//!
+//! The promise means that no acknowledged write is lost, that I/O continues, and that all VMs with high availability
+//! return without an operator. Volumes with one copy are exempt, unless such a VM needs them.
+
+use crate::HostIndex;
+use crate::ha::{FailureUnit, needed_volumes, stranded_vms};
+use crate::outage::responding_voters;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::{format, vec, vec::Vec};
+use holdfast_cluster::{ClusterMap, DesiredState, Exposure, Host, UnixSeconds, Vm};
+use holdfast_types::text::name_some;
+use holdfast_types::{HostId, VolumeId};
+
+/// Number of hosts, volumes or VMs that one sentence names.
+pub const MAX_NAMED: usize = 5;
+
+/// The kind of thing that is missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ObstacleKind {
+    SpreadOff,
+    TooFewDomains,
+    NoTieBreaker,
+    HostWithoutDomain,
+    Votes,
+    VolumeUnspreadable,
+    CopiesMisplaced,
+    CopiesMissing,
+    VmOnOneCopy,
+    Capacity,
+    StrictRule,
+    NeedsConfirmation,
+    HaDisarmed,
+    ClusterShutdown,
+}
+
+/// A reason why some domain must not fail.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Obstacle {
+    pub kind: ObstacleKind,
+    pub text: String,
+    /// The operator's next step.
+    pub advice: String,
+}
+
+impl Obstacle {
+    fn new(kind: ObstacleKind, text: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { kind, text: text.into(), advice: advice.into() }
+    }
+}
+
+/// Returns all that is missing, causes before their effects. Any one domain may fail if the result is empty.
+pub fn obstacles(
+    map: &ClusterMap,
+    exposure: &Exposure,
+    voters: &[HostId],
+    clock: UnixSeconds,
+) -> Vec<Obstacle> {
+    if !map.spreads_over_domains {
+        return vec![Obstacle::new(
+            ObstacleKind::SpreadOff,
+            "copies and spare memory are not placed by failure domains",
+            "`holdfast domain spread on --dry-run` shows what that would take",
+        )];
+    }
+
+    let mut found = Vec::from_iter(unnamed_hosts(map));
+    let rooms = working_domains(map);
+    if rooms.len() < 2 {
+        // Everything else would only repeat this.
+        found.push(Obstacle::new(
+            ObstacleKind::TooFewDomains,
+            "the hosts are in fewer than two failure domains",
+            "put them into three domains, or into two with a tie-breaker elsewhere",
+        ));
+        return found;
+    }
+
+    found.extend(missing_tie_breaker(map, &rooms).or_else(|| missing_votes(map, voters)));
+    found.extend(exposed_data(map, exposure));
+    found.extend(vms_on_one_copy(map));
+    found.extend(vms_without_host(map, clock));
+    found.extend(unconfirmed_guests(map));
+    found.extend(paused_failover(map, clock));
+    found
+}
+
+/// Returns the hosts that need a domain and have none. A tie-breaker without one stands alone.
+pub fn hosts_without_domain(map: &ClusterMap) -> impl Iterator<Item = &Host> {
+    map.members()
+        .filter(|host| host.failure_domain.is_none() && !host.is_tie_breaker && !map.is_lost(host.id))
+}
+
+/// Returns the domains that have a host other than a tie-breaker.
+pub(crate) fn working_domains(map: &ClusterMap) -> Vec<&str> {
+    let domains = map.domains().into_iter();
+    domains.filter(|(_, hosts)| hosts.iter().any(|host| !host.is_tie_breaker)).map(|(name, _)| name).collect()
+}
+
+/// Returns the names of the volumes to which the promise does not apply.
+pub fn single_copy_volumes(map: &ClusterMap) -> impl Iterator<Item = &str> {
+    map.volumes.values().filter(|it| it.copies == 1 && !it.is_hidden()).map(|it| it.name.as_str())
+}
+
+/// Names some volumes for a sentence.
+pub fn volume_names(map: &ClusterMap, volumes: impl IntoIterator<Item = VolumeId>) -> String {
+    name_some(volumes.into_iter().filter_map(|id| Some(&map.volumes.get(&id)?.name)), MAX_NAMED)
+}
+
+fn unnamed_hosts(map: &ClusterMap) -> Option<Obstacle> {
+    let first = &hosts_without_domain(map).next()?.name;
+    let names = name_some(hosts_without_domain(map).map(|host| &host.name), MAX_NAMED);
+    Some(Obstacle::new(
+        ObstacleKind::HostWithoutDomain,
+        format!("these hosts have no failure domain, and get no copies: {names}"),
+        format!("run `holdfast host set {first} --failure-domain NAME`"),
+    ))
+}
+
+fn missing_tie_breaker(map: &ClusterMap, rooms: &[&str]) -> Option<Obstacle> {
+    let [first, second] = rooms else { return None };
+    let is_elsewhere = |host: &Host| map.domain_of(host.id).is_none_or(|domain| !rooms.contains(&domain));
+    (!map.members().any(|host| host.is_tie_breaker && is_elsewhere(host))).then(|| {
+        Obstacle::new(
+            ObstacleKind::NoTieBreaker,
+            format!("{first} and {second} are the only failure domains, and no tie-breaker is outside them"),
+            "add a host at a third site with `holdfast join --tie-breaker`, or add a third domain",
+        )
+    })
+}
+
+fn missing_votes(map: &ClusterMap, voters: &[HostId]) -> Option<Obstacle> {
+    let left_without = |domain| responding_voters(map, voters, &FailureUnit::Domain(domain).hosts(map));
+    let (left, domain) = map.domains().into_keys().map(|domain| (left_without(domain), domain)).min()?;
+    let advice = match responding_voters(map, voters, &[]) < voters.len() {
+        true => "bring back the voters that are away",
+        false => "add hosts to the other domains; `holdfast domain ls` shows the votes",
+    };
+    (2 * left <= voters.len()).then(|| {
+        let all = voters.len();
+        let text = format!("if {domain} failed, {left} of {all} votes would remain, which is no majority");
+        Obstacle::new(ObstacleKind::Votes, text, advice)
+    })
+}
+
+fn exposed_data(map: &ClusterMap, exposure: &Exposure) -> Vec<Obstacle> {
+    let mut found = Vec::new();
+    if !exposure.unspreadable.is_empty() {
+        let names = volume_names(map, exposure.unspreadable.iter().copied());
+        let advice = match map.has_two_rooms() {
+            true => {
+                "give each volume two copies with `holdfast volume set` or `holdfast vm set`, and each pool disks \
+                     in both rooms"
+            }
+            false => "add disks to their pools in further domains, or change their number of copies",
+        };
+        let text =
+            format!("these volumes have more copies than the domains of their pools can keep apart: {names}");
+        found.push(Obstacle::new(ObstacleKind::VolumeUnspreadable, text, advice));
+    }
+
+    let segments = |counts: &BTreeMap<VolumeId, u64>| {
+        let count: u64 = counts.values().sum();
+        let noun = if count == 1 { "segment" } else { "segments" };
+        format!("{count} {noun} of {}", volume_names(map, counts.keys().copied()))
+    };
+    if !exposure.misplaced.is_empty() {
+        found.push(Obstacle::new(
+            ObstacleKind::CopiesMisplaced,
+            format!("copies have yet to move to other domains in {}", segments(&exposure.misplaced)),
+            "they move by themselves while all hosts are up; `holdfast domain ls` shows the progress and the space",
+        ));
+    }
+    if !exposure.incomplete.is_empty() {
+        found.push(Obstacle::new(
+            ObstacleKind::CopiesMissing,
+            format!("too few copies are current in {}", segments(&exposure.incomplete)),
+            "bring back the hosts and disks that are away, and wait for the resync",
+        ));
+    }
+    found
+}
+
+/// Returns the VMs that must return after a failure.
+fn protected_vms(map: &ClusterMap) -> impl Iterator<Item = &Vm> {
+    let vms = map.real_vms().map(|vm| &**vm);
+    vms.filter(|vm| vm.wanted == DesiredState::Running && vm.spec.settings.high_availability)
+}
+
+/// Names the VMs for a sentence. Returns `None` if there are none.
+fn vm_names<'a>(vms: impl Iterator<Item = &'a Vm>) -> Option<String> {
+    Some(name_some(vms.map(|vm| &vm.name), MAX_NAMED)).filter(|names| !names.is_empty())
+}
+
+fn vms_on_one_copy(map: &ClusterMap) -> Option<Obstacle> {
+    let has_one_copy = |volume| map.volumes.get(&volume).is_some_and(|it| it.copies == 1);
+    let names = vm_names(protected_vms(map).filter(|vm| needed_volumes(map, vm).any(has_one_copy)))?;
+    Some(Obstacle::new(
+        ObstacleKind::VmOnOneCopy,
+        format!("these VMs with high availability need a disk or an image that has one copy: {names}"),
+        "raise the copies with `holdfast vm set VM --copies`, eject the image, or run `holdfast vm set VM --no-ha`",
+    ))
+}
+
+/// Returns the first domain whose VMs lack capacity, and the first whose VMs strict rules hold back.
+fn vms_without_host(map: &ClusterMap, clock: UnixSeconds) -> Vec<Obstacle> {
+    if map.is_shut_down() {
+        return Vec::new();
+    }
+
+    let stranded = Vec::from_iter(stranded_vms(HostIndex::with_waiting_placed(map), clock));
+    let obstacle = |(kind, is_banned, remedy)| {
+        let alike = || stranded.iter().filter(|it| it.is_banned == is_banned);
+        let first = alike().next()?;
+        let names = name_some(alike().filter(|it| it.unit == first.unit).map(|it| &it.vm.name), MAX_NAMED);
+        let text = format!(
+            "if {} failed, {names} could not restart: {}",
+            first.unit.describe(map),
+            first.vm.to.as_ref().err()?
+        );
+        Some(Obstacle::new(kind, text, format!("{remedy}; `{}` has the details", first.unit.what_if(map))))
+    };
+    let kinds = [
+        (ObstacleKind::Capacity, false, "give the other domains what is missing, or stop unneeded VMs"),
+        (
+            ObstacleKind::StrictRule,
+            true,
+            "make the rule a preference, or turn the VMs' high availability off",
+        ),
+    ];
+    kinds.into_iter().filter_map(obstacle).collect()
+}
+
+fn unconfirmed_guests(map: &ClusterMap) -> Option<Obstacle> {
+    let may_run_on = |vm: &&Vm| vm.hosts().any(|host| map.may_hold_endless_lease(host, vm));
+    let names = vm_names(protected_vms(map).filter(may_run_on))?;
+    Some(Obstacle::new(
+        ObstacleKind::NeedsConfirmation,
+        format!(
+            "these VMs would wait for `holdfast host confirm-off`, because their guests may keep running: {names}"
+        ),
+        "this ends when their hosts are up, and have confirmed the change of their leases",
+    ))
+}
+
+fn paused_failover(map: &ClusterMap, clock: UnixSeconds) -> Option<Obstacle> {
+    if map.is_shut_down() {
+        let text = "no VM restarts until the cluster resumes after its shutdown";
+        return Some(Obstacle::new(ObstacleKind::ClusterShutdown, text, "`holdfast cluster resume` ends it"));
+    }
+    (clock < map.disarmed_until).then(|| {
+        Obstacle::new(ObstacleKind::HaDisarmed, "high availability is disarmed", "run `holdfast ha arm`")
+    })
+}

@@ -1,0 +1,126 @@
+//! Estimates the work that remains until all copies are spread over the failure domains.
+//!
+//! The estimate reads every segment, so only an operator's request may ask for it.
+
+use crate::promise::{MAX_NAMED, single_copy_volumes, volume_names};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::{format, vec, vec::Vec};
+use holdfast_cluster::{ClusterMap, FULL_FRACTION, misplaced_copies};
+use holdfast_types::text::name_some;
+use holdfast_types::{Size, VolumeId};
+
+/// The moves that a cluster needs, and what they cannot mend.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SpreadPlan {
+    /// The number of copies that must move.
+    pub copies: u64,
+    /// Their sizes as last reported.
+    pub bytes: u64,
+    pub shortages: Vec<Shortage>,
+    /// The volumes whose pools have too few domains for their number of copies.
+    pub unspreadable: Vec<VolumeId>,
+}
+
+/// The space that a pool lacks for its spread copies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shortage {
+    pub pool: String,
+    /// The domains in which further space would help.
+    pub domains: Vec<String>,
+    pub bytes: u64,
+}
+
+impl SpreadPlan {
+    /// Returns the plan for a cluster that spreads over domains.
+    pub fn of(map: &ClusterMap) -> Self {
+        let mut plan = Self::default();
+        map.pools.keys().for_each(|pool| plan.add_pool(map, pool));
+        plan
+    }
+
+    fn add_pool(&mut self, map: &ClusterMap, pool: &str) {
+        let spread = map.spread(pool);
+        let mut data = BTreeMap::<usize, u64>::new();
+        let mut held = BTreeMap::new();
+        let moves_before = self.copies;
+        for volume in map.volumes.values().filter(|volume| volume.pool == pool) {
+            let copies = usize::from(volume.copies);
+            self.unspreadable.extend((copies > 1 && !spread.is_safe(copies)).then_some(volume.id));
+            for info in map.segments_of(volume.id) {
+                let bytes = map.copy_bytes(info.key.segment);
+                let misplaced = misplaced_copies(info, volume, &spread) as u64;
+                self.copies += misplaced;
+                self.bytes += misplaced * bytes;
+                *data.entry(copies).or_default() += bytes;
+                info.members.iter().for_each(|copy| *held.entry(copy.disk).or_insert(0) += bytes);
+            }
+        }
+        if self.copies == moves_before {
+            return;
+        }
+
+        // A domain's room is its free space, and the space of the copies that it holds now.
+        let mut rooms = BTreeMap::<&str, (BTreeSet<_>, u64)>::new();
+        for disk in map.disks.values().filter(|disk| disk.pool == pool && !disk.is_lost()) {
+            let Some(domain) = map.domain_of(disk.host) else { continue };
+            let (hosts, room) = rooms.entry(domain).or_default();
+            hosts.insert(disk.host);
+            if !disk.is_evacuating && map.intact(&disk.copy()) {
+                *room +=
+                    (disk.free + held.get(&disk.id).unwrap_or(&0)).saturating_sub(disk.size / FULL_FRACTION);
+            }
+        }
+
+        // Volumes with more copies have less choice, so they must also fit when the others are left out.
+        let shortage_from = |fewest: &usize| {
+            let kinds = || data.range(fewest..);
+            let mut bytes: u64 = kinds().map(|(copies, bytes)| *copies as u64 * bytes).sum();
+            let mut domains = Vec::new();
+            for (domain, (hosts, room)) in &rooms {
+                let most: u64 = kinds()
+                    .map(|(copies, bytes)| spread.limit(*copies).min(hosts.len()) as u64 * bytes)
+                    .sum();
+                bytes = bytes.saturating_sub(most.min(*room));
+                domains.extend((*room < most).then(|| String::from(*domain)));
+            }
+            (bytes > 0 && !domains.is_empty()).then(|| Shortage { pool: pool.into(), domains, bytes })
+        };
+        self.shortages.extend(data.keys().filter_map(shortage_from).max_by_key(|shortage| shortage.bytes));
+    }
+
+    /// Describes the plan in whole sentences.
+    pub fn sentences(&self, map: &ClusterMap) -> Vec<String> {
+        let mut sentences = vec![match self.copies {
+            0 => "No copy has to move.".into(),
+            1 => format!("1 copy with about {} has to move to another domain.", Size(self.bytes)),
+            copies => {
+                format!("{copies} copies with about {} have to move to other domains.", Size(self.bytes))
+            }
+        }];
+        if self.copies > 0 && self.shortages.is_empty() {
+            sentences.push("Each domain has the space.".into());
+        }
+        sentences.extend(self.shortages.iter().map(|Shortage { pool, domains, bytes }| {
+            let domains = domains.join(" or ");
+            format!(
+                "Pool {pool} lacks about {} in {domains}, so some moves wait for a further disk.",
+                Size(*bytes)
+            )
+        }));
+
+        sentences.extend(self.unspreadable_sentence(map));
+        let single = name_some(single_copy_volumes(map), MAX_NAMED);
+        if !single.is_empty() {
+            sentences.push(format!("These volumes stay unprotected, because they have one copy: {single}."));
+        }
+        sentences
+    }
+
+    pub fn unspreadable_sentence(&self, map: &ClusterMap) -> Option<String> {
+        (!self.unspreadable.is_empty()).then(|| {
+            let names = volume_names(map, self.unspreadable.iter().copied());
+            format!("These volumes stay unprotected, because their pools have too few domains for their copies: {names}.")
+        })
+    }
+}

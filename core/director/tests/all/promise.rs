@@ -1,0 +1,182 @@
+//! Tests for the promise that any one failure domain may fail, and for the capacity and the moves behind it.
+
+use crate::common::{CLOCK, activate, cluster, disk_of, must_apply, set_size, set_used, vms_with_copies};
+use holdfast_cluster::*;
+use holdfast_director::fit::{Demand, NoRoom, check_fit};
+use holdfast_director::ha::predict_domain_loss;
+use holdfast_director::promise::{ObstacleKind, obstacles};
+use holdfast_director::spread_plan::SpreadPlan;
+use holdfast_types::*;
+
+const DEMO: SegmentId = SegmentId { volume: VolumeId(1), index: 0 };
+
+/// Returns a cluster that spreads. Each letter of `layout` is a host's domain, and `T` is a tie-breaker without one. The
+/// volume "demo" has one segment on the hosts `holders`.
+fn racks(layout: &str, holders: &[u16]) -> ClusterMap {
+    let mut map = cluster(layout.len() as u16, holders.len() as u8, 1);
+    vms_with_copies(&mut map, &[], 0, 1);
+    place(&mut map, DEMO, holders);
+    for (host, letter) in map.hosts.values_mut().zip(layout.chars()) {
+        host.is_tie_breaker = letter == 'T';
+        host.failure_domain = letter.is_lowercase().then(|| letter.into());
+    }
+    map.disks.retain(|_, disk| !map.hosts[&disk.host].is_tie_breaker);
+    map.spreads_over_domains = true;
+    map
+}
+
+fn copies_on(map: &ClusterMap, hosts: &[u16]) -> Vec<ReplicaRef> {
+    hosts.iter().map(|host| map.disks[&disk_of(*host, 0)].copy()).collect()
+}
+
+fn place(map: &mut ClusterMap, segment: SegmentId, hosts: &[u16]) {
+    let set = copies_on(map, hosts);
+    map.segments.update(segment, |info| {
+        info.active.set = set.clone();
+        info.granted.set = set.clone();
+        info.members = set;
+    });
+}
+
+/// Starts a VM on `host`, with a disk on the hosts `holders`. Each host has 1300 MiB for VMs.
+fn run_vm(map: &mut ClusterMap, memory_mib: u32, host: u16, holders: &[u16]) {
+    let name = format!("vm{}", map.vms.len());
+    vms_with_copies(map, &[&name], memory_mib, holders.len() as u8);
+    activate(map);
+    let vm = map.vm_named(&name).unwrap().clone();
+    place(map, SegmentId { volume: vm.spec.disks[0].volume, index: 0 }, holders);
+    must_apply(
+        map,
+        Command::Vm(VmCommand::Start { vm: vm.id, expect: None, host: HostId(host), now: CLOCK }),
+    );
+}
+
+fn host(map: &mut ClusterMap, id: u16) -> &mut Host {
+    map.hosts.get_mut(&HostId(id)).unwrap()
+}
+
+fn voters(map: &ClusterMap) -> Vec<HostId> {
+    map.hosts.keys().copied().collect()
+}
+
+fn missing(map: &ClusterMap) -> Vec<ObstacleKind> {
+    obstacles(map, &Exposure::of(map), &voters(map), CLOCK).iter().map(|it| it.kind).collect()
+}
+
+#[test]
+fn the_promise_follows_from_the_domains_of_hosts_and_copies() {
+    use ObstacleKind::*;
+    for (layout, holders, expected) in [
+        ("abc", &[1, 2, 3][..], &[][..]),
+        ("aabbcc", &[1, 3, 5], &[]),
+        ("aabbcc", &[1, 2, 3, 4, 5], &[]),
+        ("aabbcc", &[1], &[]),
+        ("aabbT", &[1, 3], &[]),
+        ("aabbcc", &[1, 2, 3], &[CopiesMisplaced]),
+        ("aabbT", &[1, 2], &[CopiesMisplaced]),
+        ("aabbT", &[1, 2, 3], &[VolumeUnspreadable]),
+        ("aabb", &[1, 3], &[NoTieBreaker]),
+        ("aaa", &[1, 2, 3], &[TooFewDomains]),
+        ("aaabc", &[1, 4, 5], &[Votes]),
+        ("aabbcc-", &[1, 3, 5], &[HostWithoutDomain]),
+        ("abc-", &[1, 2, 4], &[HostWithoutDomain, Votes, CopiesMisplaced]),
+    ] {
+        assert_eq!(missing(&racks(layout, holders)), expected, "{holders:?} in {layout}");
+    }
+}
+
+#[test]
+fn each_fault_of_a_sound_cluster_is_named() {
+    use ObstacleKind::*;
+    type Fault = fn(&mut ClusterMap);
+    let cases: [(&str, Fault, &[ObstacleKind]); 13] = [
+        ("nothing", |_| {}, &[]),
+        ("the switch", |map| map.spreads_over_domains = false, &[SpreadOff]),
+        ("a voter", |map| host(map, 2).state = HostState::Down, &[Votes]),
+        ("a holder", |map| host(map, 3).state = HostState::Down, &[Votes, CopiesMissing]),
+        (
+            "a disk",
+            |map| map.disks.get_mut(&disk_of(3, 0)).unwrap().state = DiskState::Silent,
+            &[CopiesMissing],
+        ),
+        (
+            "a resync",
+            |map| _ = map.segments.update(DEMO, |info| info.active.set.truncate(2)),
+            &[CopiesMissing],
+        ),
+        ("a drop", |map| _ = map.segments.update(DEMO, drop_pending), &[CopiesMissing]),
+        ("damage", damage, &[CopiesMissing]),
+        ("a move in its rack", |map| place(map, DEMO, &[1, 2, 3, 5]), &[]),
+        ("one copy", |map| run_vm(map, 100, 2, &[4]), &[VmOnOneCopy]),
+        ("memory", |map| (2..=5).for_each(|host| run_vm(map, 1000, host, &[1, 3, 5])), &[Capacity]),
+        ("a lease", lengthen_leases, &[NeedsConfirmation]),
+        ("disarmed", |map| map.disarmed_until = UnixSeconds(CLOCK.0 + 1), &[HaDisarmed]),
+    ];
+    for (name, fault, expected) in cases {
+        let mut map = racks("aabbcc", &[1, 3, 5]);
+        run_vm(&mut map, 1000, 1, &[1, 3, 5]);
+        fault(&mut map);
+        assert_eq!(missing(&map), expected, "{name}");
+    }
+}
+
+fn drop_pending(info: &mut SegmentInfo) {
+    info.granted.set.truncate(2);
+    info.granted.epoch.0 += 1;
+}
+
+fn damage(map: &mut ClusterMap) {
+    let last = map.segments[&DEMO].active.tail;
+    let report = CopyReport { condition: CopyCondition::Damaged, trimmed: last, last, last_write: last.lsn };
+    map.copy_reports.entry(DEMO).or_default().insert(disk_of(3, 0), report.into());
+}
+
+/// Leaves two hosts that have ever started. Their guests' leases have no end.
+fn lengthen_leases(map: &mut ClusterMap) {
+    (3..=6).for_each(|id| host(map, id).incarnation = ProcessIncarnation(0));
+}
+
+#[test]
+fn the_reserve_covers_a_whole_domain_only_while_the_cluster_spreads() {
+    let mut map = racks("aabbcc", &[1, 3, 5]);
+    (1..=4).for_each(|host| run_vm(&mut map, 1000, host, &[1, 3, 5]));
+    let new = NewVm { name: "new".into(), uuid: 77, spec: VmSpec::sized(1, 1000).into(), ..NewVm::default() };
+    assert_eq!(check_fit(&map, Demand::New(&new), CLOCK), Err(NoRoom::Failover));
+
+    map.hosts.values_mut().for_each(|host| host.failure_domain = Some("a".into()));
+    assert_eq!(check_fit(&map, Demand::New(&new), CLOCK), Ok(()), "no reserve covers the only domain");
+    host(&mut map, 6).failure_domain = Some("b".into());
+    map.spreads_over_domains = false;
+    assert_eq!(check_fit(&map, Demand::New(&new), CLOCK), Ok(()));
+}
+
+#[test]
+fn the_prediction_for_a_domain_places_its_vms_outside_it_and_names_stopped_volumes() {
+    let mut map = racks("aabbcc", &[1, 3, 5]);
+    run_vm(&mut map, 100, 1, &[1, 3, 5]);
+    run_vm(&mut map, 100, 2, &[1, 2, 5]);
+    map.spreads_over_domains = false;
+
+    let loss = predict_domain_loss(&map, &voters(&map), "a", CLOCK);
+    assert_eq!((loss.keeps_majority, Vec::from_iter(loss.stopped)), (true, vec![VolumeId(3)]));
+    let target = |name: &str| loss.vms.iter().find(|vm| vm.name == name).unwrap().to.clone().ok();
+    assert!(target("vm0") > Some(HostId(2)));
+    assert_eq!(target("vm1"), None);
+}
+
+#[test]
+fn the_plan_counts_the_moves_and_names_the_domain_that_lacks_space() {
+    let mut map = racks("aabbc", &[1, 2, 3]);
+    set_size(&mut map, 0, 1 << 30);
+    assert_eq!(SpreadPlan::of(&map), SpreadPlan { copies: 1, bytes: 1 << 30, ..SpreadPlan::default() });
+
+    set_used(&mut map, disk_of(5, 0), 10 << 30);
+    assert_eq!(SpreadPlan::of(&map).shortages[0].domains, ["c"]);
+    assert!(!Exposure::of(&map).is_mending);
+
+    let learner = copies_on(&map, &[5]);
+    map.segments.update(DEMO, |info| info.members.extend(learner));
+    assert_eq!((SpreadPlan::of(&map).copies, Exposure::of(&map).is_mending), (1, true));
+    place(&mut map, DEMO, &[1, 2, 3, 5]);
+    assert_eq!(SpreadPlan::of(&map), SpreadPlan::default());
+}
