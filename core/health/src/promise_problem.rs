@@ -2,7 +2,7 @@
 
 use crate::HealthFacts;
 use alloc::format;
-use holdfast_alarm::{Code, Problem, Subject};
+use holdfast_alarm::{Code, Problem, Severity, Subject};
 use holdfast_director::promise::{Obstacle, ObstacleKind, obstacles};
 
 /// Returns one problem for all obstacles that have no alarm of their own, and that the cluster is not mending.
@@ -24,7 +24,14 @@ pub(crate) fn broken_promise(facts: &HealthFacts<'_>) -> Option<Problem> {
         | ObstacleKind::StrictRule
         | ObstacleKind::NeedsConfirmation => true,
     };
-    let first = obstacles(facts.map, exposure, facts.voters, facts.now).into_iter().find(needs_operator)?;
+    let mut lasting = obstacles(facts.map, exposure, facts.voters, facts.now);
+    lasting.retain(needs_operator);
+    let first = lasting.iter().min_by_key(|it| it.kind == ObstacleKind::CopiesMisplaced)?;
     let what = format!("not every failure domain may fail: {}", first.text);
-    Some(Problem::new(Code::DomainUnprotected, Subject::cluster(), what).advice(first.advice))
+    let problem = Problem::new(Code::DomainUnprotected, Subject::cluster(), what).advice(&first.advice);
+
+    // The mover pauses between its moves. Only a pause that lasts until the alarm is raised is a standstill.
+    let mut alarms = facts.map.alarms.iter().flat_map(|book| book.active());
+    let is_pause = first.kind == ObstacleKind::CopiesMisplaced && !alarms.any(|it| it.key() == problem.key());
+    Some(if is_pause { Problem { severity: Severity::Info, ..problem } } else { problem })
 }

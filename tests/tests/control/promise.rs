@@ -12,6 +12,10 @@ fn obstacles(cluster: &Cluster) -> Value {
     status["domains"]["obstacles"].as_array().into_iter().flatten().map(|it| it["code"].clone()).collect()
 }
 
+fn has_warning(cluster: &Cluster) -> bool {
+    cluster.json(1, &["status"])["problems"].to_string().contains("domain-unprotected")
+}
+
 #[test]
 fn status_promises_that_a_rack_may_fail_only_while_that_holds() {
     let mut cluster = Cluster::start(3);
@@ -48,7 +52,9 @@ fn status_promises_that_a_rack_may_fail_only_while_that_holds() {
     assert!(cluster.refused(1, &["domain", "lost", "c"]).contains("add --yes"));
     cluster.run(1, "domain lost c --yes");
     assert_eq!(obstacles(&cluster), json!(["no-tie-breaker", "volume-unspreadable"]));
+    assert!(has_warning(&cluster));
 
     cluster.run(1, "domain spread off --yes");
+    assert!(!has_warning(&cluster));
     assert_eq!(obstacles(&cluster), json!(["spread-off"]));
 }
