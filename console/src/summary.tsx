@@ -3,9 +3,9 @@ import { Creations } from "./actions.js";
 import { bytes, count, time } from "./format.js";
 import { BACKUP_TONES, LoadBar, Unknown } from "./load.js";
 import { Age, Section, State, Text } from "./parts.js";
-import { all, hostName } from "./store.js";
+import { all, cluster, hostName, link } from "./store.js";
 import { Table } from "./table.js";
-import type { HaStatus, ProtectionCount, Restarts, Summary } from "./types.js";
+import type { DomainPromise, HaStatus, ProtectionCount, Restarts, Summary } from "./types.js";
 
 function Failover({ of: { disarmed_until_ms, failure_loses_majority, is_shut_down, unprotected_vms } }: { of: HaStatus }) {
   if (disarmed_until_ms) return <><State of="warning">disarmed</State><small>No VM restarts elsewhere until {time(disarmed_until_ms)}.</small></>;
@@ -19,6 +19,12 @@ function Failover({ of: { disarmed_until_ms, failure_loses_majority, is_shut_dow
       <small>If {hostName(worst.host)} fails, {count(worst.vms.length, "VM")} cannot restart: <Text of={worst.vms[0]?.reason ?? ""} />.</small>
     </>
   );
+}
+
+function Domains({ of: { any_may_fail, exempt, obstacles: [first], spread } }: { of: DomainPromise }) {
+  if (link.value !== "live") return <Unknown />;
+  if (any_may_fail) return <><a href="/hosts"><State of="ok">ready</State></a><small>Any one failure domain may fail{exempt && `; ${exempt}`}.</small></>;
+  return <><a href="/hosts"><State of={spread ? "warning" : "off"}>{spread ? "incomplete" : "only named"}</State></a><small><Text of={`Reason: ${first.text}`} />.</small></>;
 }
 
 const Backups = ({ of }: { of: ProtectionCount[] }) => (
@@ -53,6 +59,7 @@ export function Figures({ of }: { of?: Summary }) {
         <dt>Failover</dt>
         <dd>{of ? <Failover of={of.ha} /> : <Unknown />}<Creations of={of?.ha.disarmed_until_ms ? "arm" : "disarm"} /></dd>
       </div>
+      {cluster.value?.domains && <div><dt>Failure domains</dt><dd><Domains of={cluster.value.domains} /></dd></div>}
       <div>
         <dt>Backups</dt>
         <dd>{of ? <Backups of={of.backups} /> : <Unknown />}</dd>

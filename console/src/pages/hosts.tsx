@@ -2,6 +2,7 @@
 import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
+import { FailureDomains } from "../domains.js";
 import { bytes, count, time } from "../format.js";
 import { ClusterTest, CpuModels } from "../hardware.js";
 import { History } from "../history.js";
@@ -22,7 +23,7 @@ const encryption = (isEncrypted: boolean) => (isEncrypted ? "encrypted" : "not e
 
 const memory = (host: Host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
 
-export const Hosts = () => <><HostTable summary={useCurrent<Summary>("/summary")} /><UpgradeReminder /><UpdateProgress /><CpuModels /><ClusterTest /></>;
+export const Hosts = () => <><HostTable summary={useCurrent<Summary>("/summary")} /><FailureDomains /><UpgradeReminder /><UpdateProgress /><CpuModels /><ClusterTest /></>;
 
 const HostTable = ({ summary }: { summary?: Summary }) => (
   <Table title="Hosts" rows={all("host")} id={(host) => host.id} sort="host" empty="No hosts."
@@ -31,6 +32,7 @@ const HostTable = ({ summary }: { summary?: Summary }) => (
     act={(host) => <ActionMenu of="host" it={host} name={host.name} />}
     columns={[
       ...hostColumns(summary),
+      { title: "Domain", by: (host) => host.failure_domain ?? "", wide: true, rare: true },
       { title: "Given to VMs", by: memory, show: (host) => bytes(memory(host)), right: true, wide: true },
       { title: "Version", by: (host) => summaryOf(host, summary)?.live?.version ?? "unknown", wide: true },
       { title: "Address", by: (host) => host.address, wide: true },
