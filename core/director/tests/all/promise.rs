@@ -32,6 +32,7 @@ fn copies_on(map: &ClusterMap, hosts: &[u16]) -> Vec<ReplicaRef> {
 fn place(map: &mut ClusterMap, segment: SegmentId, hosts: &[u16]) {
     let set = copies_on(map, hosts);
     map.segments.update(segment, |info| {
+        info.granted.owner = set[0].host;
         info.active.set = set.clone();
         info.granted.set = set.clone();
         info.members = set;
