@@ -74,6 +74,7 @@ Development:
     --minutes N      time for the new seeds, which use all cores (default: 2); taskset -c 0 ./x sim uses one
   seeds            simulate only the last ten failed seeds, and then new ones; takes --minutes too
   histories        play new random histories on simulated clusters of the real programs (needs root); takes --minutes too
+    --domains        play only those in which whole racks or rooms fail; give it before --minutes
     --interrupt      instead, interrupt each operation after each of its steps
   fuzz [TARGET]    fuzz the parsers of untrusted input, and store the corpus: iscsi, nbd, frames, http, import (default: all)
     --minutes N      time for each target (default: 20)

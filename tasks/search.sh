@@ -64,12 +64,13 @@ sim() {
 
 # Plays histories of whole clusters (docs/cluster-simulator.md). A search runs on each core that this process may use.
 histories() {
-    local minutes=2 program; program=$(target_dir)/debug/holdfast-cluster-sim
+    local minutes=2 family=() program; program=$(target_dir)/debug/holdfast-cluster-sim
+    if [ "${1:-}" = --domains ] && [ "${2:-}" != --interrupt ]; then family=("$1"); shift; fi
     if [ "$*" = --interrupt ]; then prepare_search; else prepare_search "$@"; fi
     install_packages qemu-utils
     HOLDFAST_BIN='' build_programs holdfast "$BACKUP_WORKER" holdfast-cluster-sim qemu-model
 
-    if [ "$*" = --interrupt ]; then set -- interrupt; else set -- search --minutes "$minutes"; fi
+    if [ "$*" = --interrupt ]; then set -- interrupt; else set -- search --minutes "$minutes" "${family[@]}"; fi
     as_root env HOLDFAST_BIN="$(binary)" "$program" "$@" || fail "a history has failed; see the output above"
 }
 

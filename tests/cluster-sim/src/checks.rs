@@ -3,11 +3,13 @@
 //! The checks use only the API, the notifications and the guests' own reports. Each flaw begins with its rule's name.
 
 use crate::cluster::{disk_file, host_name, log_file};
+use crate::guest::RING_BLOCKS;
 use crate::kernel::HostIndex;
 use crate::witness::{Guest, Harm, Wish};
 use crate::world::{Round, Vm, World};
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -71,6 +73,65 @@ impl World {
     /// Waits until each guest writes that should, and that has a place to run.
     pub fn expect_guests(&mut self) -> Result<()> {
         self.wait_for(|world, _, since| Ok(world.idle_guests(since)))
+    }
+
+    /// Waits until each guest with high availability has checked and replaced all its records, and no segment is stalled.
+    pub fn expect_protected_guests(&mut self) -> Result<()> {
+        let records = self.witness.guests.iter().map(|(uuid, guest)| (uuid.clone(), guest.record));
+        let records = BTreeMap::from_iter(records);
+
+        self.wait_for(|world, host, _| {
+            let is_idle = |(vm, guest): &(&Vm, &Guest)| {
+                let earlier = records.get(&vm.uuid).copied().unwrap_or_default();
+                guest.record <= earlier + RING_BLOCKS
+                    || !guest.is_running(world.now())
+                    || !world.has_process(guest)
+            };
+            let mut flaws = Vec::from_iter(world.protected_guests().filter(is_idle).map(|(vm, _)| {
+                let reason = vm.reason.as_deref().unwrap_or("no reason");
+                format!("broken-promise: {} does not write, and is {}: {reason}", vm.name, vm.state)
+            }));
+
+            let segments = &world.cluster.get(host, "status")?.unwrap_or_default()["segments"];
+            flaws.extend((segments["stalled"] != 0).then(|| "broken-promise: segments are stalled".into()));
+            Ok(flaws)
+        })
+    }
+
+    /// Returns the VMs with high availability whose guests have ever run.
+    fn protected_guests(&self) -> impl Iterator<Item = (&Vm, &Guest)> {
+        let protected = self.vms.iter().filter(|vm| vm.high_availability);
+        protected.map(|vm| (vm, &self.witness.guests[&vm.uuid])).filter(|(_, guest)| guest.process.is_some())
+    }
+
+    pub fn places_of_protected_guests(&self) -> Vec<HostIndex> {
+        self.protected_guests().filter_map(|(_, guest)| self.cluster.kernel.host_of(guest.process?)).collect()
+    }
+
+    /// Waits until `status` says that any one failure domain may fail.
+    pub fn expect_promise(&mut self) -> Result<()> {
+        self.wait_for(|world, host, _| {
+            let domains = &world.cluster.get(host, "status")?.unwrap_or_default()["domains"];
+            Ok(Vec::from_iter((domains["any_may_fail"] != true).then(|| format!("no-promise: {domains}"))))
+        })
+    }
+
+    /// Waits until a message has announced an alarm with this code.
+    pub fn expect_message(&mut self, code: &str, since: Duration) -> Result<()> {
+        self.wait_for(|world, _, _| {
+            let is_told = world.witness.count_messages(code, since) > 0;
+            Ok(Vec::from_iter((!is_told).then(|| format!("nobody-told: no message has the alarm {code}"))))
+        })
+    }
+
+    /// Waits until the cluster has a majority, and all its hosts are up.
+    pub fn expect_hosts(&mut self) -> Result<()> {
+        self.wait_for(|world, host, _| {
+            let status = world.cluster.get(host, "status")?.unwrap_or_default();
+            let mut away = world.select(host, "hosts", "name", |host| host["state"] != "up")?;
+            away.extend((status["control_quorum"] != true).then(|| "the majority".into()));
+            Ok(away.into_iter().map(|what| format!("never-heals: {what} is missing")).collect())
+        })
     }
 
     /// Waits until all promises hold, and ends the round.
@@ -174,7 +235,8 @@ impl World {
         let is_allowed = |host| !self.round.has_command(&format!("maintenance on {}", host_name(host)));
         let is_usable = |host| !self.absent.contains(&host) && is_allowed(host) && has_room(host);
         let is_bound = !vm.high_availability || !guest.wish.should_run || self.round.has_command("--strict");
-        if is_bound { !self.cluster.hosts().all(is_usable) } else { !self.cluster.hosts().any(is_usable) }
+        let mut servers = self.cluster.hosts().filter(|host| !self.cluster.is_tie_breaker(*host));
+        if is_bound { !servers.all(is_usable) } else { !servers.any(is_usable) }
     }
 
     /// Returns the texts in one field of those items of a list that `is_wanted` selects.

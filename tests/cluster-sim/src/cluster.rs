@@ -53,6 +53,15 @@ impl Invocation {
     }
 }
 
+/// The choices of an installation.
+#[derive(Default)]
+pub struct Setup {
+    /// True if the last host is a tie-breaker.
+    pub has_tie_breaker: bool,
+    /// Further options of `host run`.
+    pub daemon_options: String,
+}
+
 /// The hosts and their daemons.
 pub struct Cluster {
     pub kernel: Kernel,
@@ -60,20 +69,27 @@ pub struct Cluster {
     pub daemons: Vec<Pid>,
     restarted_at: BTreeMap<HostIndex, Duration>,
     invocations: u32,
+    setup: Setup,
 }
 
 impl Cluster {
     /// Installs a cluster on all hosts of the kernel.
-    pub fn install(kernel: Kernel) -> Result<Self> {
+    pub fn install(kernel: Kernel, setup: Setup) -> Result<Self> {
         std::fs::create_dir_all(Path::new(FOLDER).join("commands"))?;
-        let mut cluster = Self { kernel, daemons: Vec::new(), restarted_at: BTreeMap::new(), invocations: 0 };
+        let mut cluster =
+            Self { kernel, daemons: Vec::new(), restarted_at: BTreeMap::new(), invocations: 0, setup };
 
         for host in cluster.hosts() {
             cluster.kernel.power_on(host);
             let verb =
                 if host == 0 { "init --name sim".into() } else { format!("join {}", cluster.join_token()?) };
             let identity = format!("--addr {} --host-name {}", Network::address(host), host_name(host));
-            cluster.run(host, &format!("{verb} {identity} --disk {}:1G", disk_file(host).display()))?;
+            let role = if cluster.is_tie_breaker(host) {
+                "--tie-breaker".into()
+            } else {
+                format!("--disk {}:1G", disk_file(host).display())
+            };
+            cluster.run(host, &format!("{verb} {identity} {role}"))?;
 
             // A data thread that polls would only cost time.
             let config = data_directory(host).join("holdfast.toml");
@@ -81,7 +97,7 @@ impl Cluster {
 
             let daemon = cluster.spawn_daemon(host)?;
             cluster.daemons.push(daemon);
-            cluster.wait_until_disk_is_up(host)?;
+            cluster.wait_until_up(host)?;
         }
         Ok(cluster)
     }
@@ -91,13 +107,18 @@ impl Cluster {
         Ok(answer["token"].as_str().context("join-token create prints no token")?.into())
     }
 
-    fn wait_until_disk_is_up(&mut self, host: HostIndex) -> Result<()> {
+    pub fn is_tie_breaker(&self, host: HostIndex) -> bool {
+        self.setup.has_tie_breaker && host + 1 == self.hosts().end
+    }
+
+    fn wait_until_up(&mut self, host: HostIndex) -> Result<()> {
+        let (path, state) = if self.is_tie_breaker(host) { ("hosts", "up") } else { ("disks", "ok") };
         let deadline = self.kernel.now() + SETUP_TIMEOUT;
         while !self
-            .list::<Value>(0, "disks")?
-            .is_some_and(|disks| disks.get(host).is_some_and(|disk| disk["state"] == "ok"))
+            .list::<Value>(0, path)?
+            .is_some_and(|items| items.get(host).is_some_and(|item| item["state"] == state))
         {
-            ensure!(self.kernel.now() < deadline, "the disk of {} does not come up", host_name(host));
+            ensure!(self.kernel.now() < deadline, "{} does not come up", host_name(host));
             self.kernel.run_until(self.kernel.now() + Duration::from_millis(300), |_| false)?;
         }
         Ok(())
@@ -124,7 +145,7 @@ impl Cluster {
     }
 
     fn spawn_daemon(&mut self, host: HostIndex) -> Result<Pid> {
-        self.spawn(host, "host run --demo", &log_file(host))
+        self.spawn(host, &format!("host run --demo {}", self.setup.daemon_options), &log_file(host))
     }
 
     pub fn start_daemon(&mut self, host: HostIndex) -> Result<()> {

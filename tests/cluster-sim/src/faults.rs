@@ -124,6 +124,24 @@ impl World {
         self.switch(fault, host, false)
     }
 
+    /// Breaks or mends all links between two rooms. Both still reach every other host.
+    pub fn switch_link(&mut self, [one, other]: [&[HostIndex]; 2], is_up: bool) {
+        let names = |room: &[HostIndex]| Vec::from_iter(room.iter().copied().map(host_name)).join(", ");
+        let verdict = if is_up { "MENDED" } else { "FAULT" };
+        self.narrate(format_args!("{verdict} {} cannot reach {}", names(one), names(other)));
+
+        let now = self.now();
+        self.round.faults += u32::from(!is_up);
+        self.round.changed_at = now;
+        self.round.may_cost_guests = true;
+
+        let network = &mut self.cluster.kernel.network;
+        let pairs = one.iter().flat_map(|a| other.iter().flat_map(|b| [(*a, *b), (*b, *a)]));
+        for (client, server) in pairs {
+            if is_up { network.unblock(client, server) } else { network.block(now, client, server) }
+        }
+    }
+
     /// Decides, at the beginning and at the end of a fault, whether it may cost a guest its life.
     fn weigh(&mut self, fault: Fault) {
         let now = self.now();

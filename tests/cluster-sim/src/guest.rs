@@ -13,6 +13,11 @@ pub const POWER_OFF_KEY: u8 = b'!';
 /// The key on its console at which a guest's kernel panics.
 pub const PANIC_KEY: u8 = b'#';
 
+/// Size of the further data that a busy guest writes with each record.
+pub const BULK_BYTES: usize = 64 << 10;
+/// Number of records that a guest keeps on its disk. It checks each before it overwrites it.
+pub const RING_BLOCKS: u64 = 3;
+
 /// The way in which a guest answers requests.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Behaviour {
@@ -22,11 +27,13 @@ pub struct Behaviour {
     pub shutdown_seconds: Option<u64>,
     /// Seconds for which a migration copies its memory.
     pub migration_seconds: u64,
+    /// True if it writes often, and adds [`BULK_BYTES`] to each record.
+    pub is_busy: bool,
 }
 
 impl Behaviour {
     pub const PROMPT: Self =
-        Self { freeze_seconds: Some(0), shutdown_seconds: Some(1), migration_seconds: 0 };
+        Self { freeze_seconds: Some(0), shutdown_seconds: Some(1), migration_seconds: 0, is_busy: false };
 
     fn path(uuid: &str) -> PathBuf {
         Path::new(FOLDER).join(uuid)

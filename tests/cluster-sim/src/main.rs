@@ -8,6 +8,7 @@ use holdfast_cluster_sim::{operations, sandbox};
 use nix::sys::resource::{UsageWho, getrusage};
 use parking_lot::Mutex;
 use rustix::thread::CpuSet;
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,6 +16,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// Number of histories between two lines of progress.
 const PROGRESS_INTERVAL: u32 = 20;
+/// A search loses domains in one of this many histories, which cost more than the others. It shares no factor with the
+/// number of layouts.
+const DOMAINS_INTERVAL: u64 = 13;
 
 /// Plays histories on a simulated cluster of real Holdfast daemons. It needs root.
 ///
@@ -35,6 +39,8 @@ struct Options {
 enum Task {
     /// Play and print the random history of a seed.
     Seed { seed: u64 },
+    /// Play and print the random history of a seed in which whole racks or rooms fail.
+    Domains { seed: u64 },
     /// Play random histories on all cores, and print those that fail.
     Search {
         #[arg(long, default_value_t = 2)]
@@ -42,6 +48,9 @@ enum Task {
         /// The first seed. The default comes from the clock.
         #[arg(long)]
         from: Option<u64>,
+        /// Play only histories in which whole racks or rooms fail.
+        #[arg(long)]
+        domains: bool,
     },
     /// Interrupt an operation after each of its proposals. Without a name, do so for all, and print those that fail.
     Interrupt {
@@ -79,6 +88,7 @@ fn run(options: &Options) -> Result<bool> {
     let operations = operations::all();
     match &options.task {
         Task::Seed { seed } => play(options, *seed, &Plot::Random),
+        Task::Domains { seed } => play(options, *seed, &Plot::Domains),
         Task::Script { script } => play(options, 1, &Plot::Script(*script)),
         Task::Tour => play(options, 1, &Plot::Tour),
         Task::Interrupt { operation: Some(name), seed } => {
@@ -100,10 +110,12 @@ fn run(options: &Options) -> Result<bool> {
         Task::Explain { fault: None, seed } => {
             play_all(Fault::all().map(|(_, name)| format!("explain {name} --seed {seed}")))
         }
-        Task::Search { minutes, from } => {
+        Task::Search { minutes, from, domains } => {
             let first = from.unwrap_or(SystemTime::UNIX_EPOCH.elapsed()?.as_micros() as u64);
             let end = Instant::now() + Duration::from_secs(minutes * 60);
-            play_all((first..).take_while(|_| Instant::now() < end).map(|seed| format!("seed {seed}")))
+            let family = |seed| if *domains || seed % DOMAINS_INTERVAL == 0 { "domains" } else { "seed" };
+            let seeds = (first..).take_while(|_| Instant::now() < end);
+            play_all(seeds.map(|seed| format!("{} {seed}", family(seed))))
         }
     }
 }
@@ -135,6 +147,7 @@ fn play_all(lines: impl Iterator<Item = String> + Send) -> Result<bool> {
     let (results, outputs) = std::sync::mpsc::channel();
     let mut played = 0;
     let mut failed = 0;
+    let mut counts = BTreeMap::<String, u32>::new();
 
     std::thread::scope(|threads| {
         for core in (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)) {
@@ -152,6 +165,11 @@ fn play_all(lines: impl Iterator<Item = String> + Send) -> Result<bool> {
         for result in outputs {
             let (output, line) = result?;
             played += 1;
+            let text = String::from_utf8_lossy(&output.stdout);
+            for events in text.lines().filter_map(|line| line.strip_prefix(history::COUNTED)) {
+                *counts.entry(events.into()).or_default() += 1;
+            }
+
             if !output.status.success() {
                 failed += 1;
                 std::io::stdout().write_all(&[output.stdout, output.stderr].concat())?;
@@ -160,6 +178,10 @@ fn play_all(lines: impl Iterator<Item = String> + Send) -> Result<bool> {
             if played % PROGRESS_INTERVAL == 0 || !output.status.success() {
                 print_totals(played, failed)?;
             }
+        }
+
+        for (events, count) in counts {
+            println!("{count:6} {events}");
         }
         print_totals(played, failed).map(|()| failed == 0)
     })

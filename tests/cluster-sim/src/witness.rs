@@ -49,7 +49,8 @@ pub struct Guest {
     ran_at: Duration,
     /// The time of its last write, or of the last moment at which none was due.
     pub wrote_at: Duration,
-    record: u64,
+    /// The number of its last acknowledged write.
+    pub record: u64,
     /// A rollback has succeeded. Its snapshot was taken before the first write.
     pub must_boot_blank: bool,
     pub booted_blank_at: Duration,
@@ -98,6 +99,8 @@ pub struct Witness {
     qemus: BTreeMap<Pid, Qemu>,
     /// The alarms in all messages, with the times of their arrival.
     told: Vec<(Duration, Value)>,
+    /// The codes of the alarms that a message has announced as new, with the times of their arrival.
+    raised: Vec<(Duration, Value)>,
     open_alarms: BTreeSet<String>,
     reports: File,
     inbox: File,
@@ -110,6 +113,7 @@ impl Witness {
             harms: BTreeSet::new(),
             qemus: BTreeMap::new(),
             told: Vec::new(),
+            raised: Vec::new(),
             open_alarms: BTreeSet::new(),
             reports: File::open(REPORTS)?,
             inbox: File::open(MESSAGES)?,
@@ -128,6 +132,8 @@ impl Witness {
             let text = message["text"].as_str().context("a notification has no text")?;
             narrate(now, format_args!("    message: {}", text.lines().next().unwrap_or_default()));
 
+            let raised = message["alarms"].as_array().filter(|_| message["kind"] == "raised");
+            self.raised.extend(raised.into_iter().flatten().map(|alarm| (now, alarm["code"].clone())));
             for alarm in
                 ["alarms", "effects"].into_iter().filter_map(|list| message[list].as_array()).flatten()
             {
@@ -250,6 +256,11 @@ impl Witness {
     /// Returns true if the last message with this code has not resolved it.
     pub fn is_alarmed(&self, code: &str) -> bool {
         self.open_alarms.contains(code)
+    }
+
+    /// Returns how often an alarm with this code was announced.
+    pub fn count_messages(&self, code: &str, since: Duration) -> usize {
+        self.raised.iter().filter(|(time, raised)| *time >= since && raised == code).count()
     }
 
     pub fn has_critical_message(&self, since: Duration) -> bool {

@@ -1,7 +1,7 @@
 //! Lets time pass in a cluster. Meanwhile it follows the operator's commands, restarts stopped daemons as their
 //! hosts would, and compares the reported health with the truth.
 
-use crate::cluster::{Cluster, Invocation, host_name, log_file, raft_database};
+use crate::cluster::{Cluster, Invocation, Setup, host_name, log_file, raft_database};
 use crate::kernel::{HostIndex, Kernel, Pid};
 use crate::operations::Effect;
 use crate::witness::{Guest, Witness, narrate};
@@ -100,9 +100,9 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(kernel: Kernel, random: fastrand::Rng) -> Result<Self> {
+    pub fn new(kernel: Kernel, setup: Setup, random: fastrand::Rng) -> Result<Self> {
         Ok(Self {
-            cluster: Cluster::install(kernel)?,
+            cluster: Cluster::install(kernel, setup)?,
             witness: Witness::new()?,
             random,
             round: Round::default(),

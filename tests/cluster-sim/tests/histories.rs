@@ -50,6 +50,19 @@ fn an_interrupted_snapshot_does_not_block_the_next_one() {
     assert!(history.contains("Step 2 is stored"), "{history}");
 }
 
+/// Each of these histories tests the promise at least once. The seed chooses the layout.
+#[test]
+fn any_rack_may_fail_while_the_promise_is_shown() {
+    let history = play("domains 6");
+    assert!(history.contains("Racks([2, 1, 1])") && history.contains("under the promise"), "{history}");
+}
+
+#[test]
+fn any_room_may_fail_while_the_promise_is_shown() {
+    let history = play("domains 3");
+    assert!(history.contains("Rooms([2, 2])") && history.contains("under the promise"), "{history}");
+}
+
 #[test]
 fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
     play("script stopped-daemon");

@@ -2,6 +2,7 @@
 //! faults are mended and the cluster must settle.
 
 mod blanks;
+mod domains;
 mod explanations;
 mod random;
 mod scripts;
@@ -10,20 +11,27 @@ mod systematic;
 pub use scripts::Script;
 
 use crate::checks::FIRST_VMS;
+use crate::cluster::Setup;
 use crate::faults::Fault;
 use crate::kernel::{HostIndex, Kernel};
 use crate::operations::{Operation, Theme};
 use crate::world::World;
 use anyhow::{Context, Result};
 use blanks::Play;
+use domains::Layout;
 use std::io::Write;
 use std::time::Duration;
+
+/// The beginning of a line that names an event which a search counts.
+pub const COUNTED: &str = "Counted among the ";
 
 const HOST_MEMORY_MIB: u64 = 9 << 10;
 /// Greatest error of a host's clock. NTP corrects up to this rate.
 const MAX_DRIFT_PPM: u32 = 500;
 /// Time after which the operator stops waiting for a command.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(20);
+/// Size of the part of a disk that a guest uses.
+const BLANK_BYTES: usize = 4 << 20;
 const MAX_VMS: usize = 5;
 const LIBVIRT_DOMAIN: &str = "<domain type='kvm'><name>old</name><memory unit='MiB'>512</memory><vcpu>1</vcpu>\
     <os><type arch='x86_64'>hvm</type></os><devices><disk type='file' device='disk'><driver name='qemu' type='raw'/>\
@@ -32,6 +40,8 @@ const LIBVIRT_DOMAIN: &str = "<domain type='kvm'><name>old</name><memory unit='M
 /// The kind of a history.
 pub enum Plot {
     Random,
+    /// Whole racks or rooms fail at random moments. The seed chooses the layout.
+    Domains,
     /// The operation is interrupted after each of its proposals, in turn.
     Interruptions(Theme, Operation),
     /// Each operation runs once, without faults. Together they must use the whole API.
@@ -51,6 +61,7 @@ pub fn play(seed: u64, plot: &Plot, trace: Option<Box<dyn Write>>) -> Result<()>
             1 | 2 => 4,
             _ => 3,
         },
+        Plot::Domains => Layout::of(seed).hosts(),
         // Copies move only if there is a spare disk.
         Plot::Interruptions(Theme::Storage, _) => 4,
         _ => 3,
@@ -65,10 +76,15 @@ pub fn play(seed: u64, plot: &Plot, trace: Option<Box<dyn Write>>) -> Result<()>
     }
 
     println!("Seed {seed} has {hosts} hosts.");
-    let mut history = History { world: World::new(kernel, random)?, plays: 0 };
+    let setup = match plot {
+        Plot::Domains => Layout::of(seed).setup(&mut random),
+        _ => Setup::default(),
+    };
+    let mut history = History { world: World::new(kernel, setup, random)?, plays: 0 };
     let result = match plot {
         Plot::Random => history.play_randomly(),
         Plot::Interruptions(theme, operation) => history.interrupt_each_step(*theme, *operation),
+        Plot::Domains => history.lose_domains(Layout::of(seed)),
         Plot::Tour => history.tour(),
         Plot::Script(script) => history.follow(*script),
         Plot::Explanation(fault) => history.explain(*fault, seed),
@@ -85,6 +101,10 @@ pub fn play(seed: u64, plot: &Plot, trace: Option<Box<dyn Write>>) -> Result<()>
     result
 }
 
+fn count(events: impl std::fmt::Display) {
+    println!("{COUNTED}{events}");
+}
+
 struct History {
     world: World,
     plays: u64,
@@ -93,7 +113,11 @@ struct History {
 impl History {
     /// Gives a new cluster its image, its targets, and a VM for each of these options.
     fn populate(&mut self, has_backups: bool, vm_options: Vec<String>) -> Result<()> {
-        std::fs::write("/run/blank.raw", vec![0; 4 << 20])?;
+        self.populate_from(&vec![0; BLANK_BYTES], has_backups, vm_options)
+    }
+
+    fn populate_from(&mut self, image: &[u8], has_backups: bool, vm_options: Vec<String>) -> Result<()> {
+        std::fs::write("/run/blank.raw", image)?;
         std::fs::write("/run/old.xml", LIBVIRT_DOMAIN)?;
 
         let cluster = &mut self.world.cluster;

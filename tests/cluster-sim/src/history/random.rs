@@ -48,11 +48,11 @@ enum Move<'a> {
 type Lasting = Vec<(Fault, HostIndex)>;
 
 impl History {
-    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+    pub(super) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.world.random.usize(..choices.len())]
     }
 
-    fn one_in(&mut self, odds: u32) -> bool {
+    pub(super) fn one_in(&mut self, odds: u32) -> bool {
         self.world.random.u32(..odds) == 0
     }
 
@@ -173,6 +173,7 @@ impl History {
             freeze_seconds: self.pick(&[None, Some(3), Some(15), Some(15), Some(45), Some(45)]),
             shutdown_seconds: self.pick(&[None, None, Some(0), Some(15), Some(140), Some(140)]),
             migration_seconds: self.pick(&[0, 0, 1, 3, 12]),
+            is_busy: false,
         };
         let behaviour = if style.overlaps() { any } else { Behaviour::PROMPT };
         self.world.narrate(format_args!("A round begins. The guests have {behaviour:?}"));

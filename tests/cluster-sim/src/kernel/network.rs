@@ -256,6 +256,13 @@ impl Network {
         (endpoint.delivered_bytes, endpoint.outbound.len() as u32)
     }
 
+    /// Returns the number of bytes that a host has ever received from other hosts.
+    pub fn received_bytes(&self, host: HostIndex) -> u64 {
+        let is_sender =
+            |end: &End| self.endpoints[end.0].host != host && self.endpoints[end.peer().0].host == host;
+        (0..self.endpoints.len()).map(End).filter(is_sender).map(|end| self.progress(end).0).sum()
+    }
+
     pub(super) fn digest(&self) -> u64 {
         self.digest.finish()
     }

@@ -6,7 +6,7 @@ use crate::agent::Agent;
 use crate::disk::Disk;
 use crate::machine::{Machine, State, Status};
 use anyhow::Result;
-use holdfast_cluster_sim::guest::{Experience, PANIC_KEY, POWER_OFF_KEY};
+use holdfast_cluster_sim::guest::{BULK_BYTES, Experience, PANIC_KEY, POWER_OFF_KEY, RING_BLOCKS};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::io::{self, BufReader, Read, Write};
@@ -16,10 +16,10 @@ use std::time::Duration;
 
 const TICK: Duration = Duration::from_millis(500);
 const WRITE_INTERVAL: Duration = Duration::from_secs(2);
+const BUSY_WRITE_INTERVAL: Duration = Duration::from_millis(250);
 /// Size of the system that a guest loads. Holdfast takes that much reading for a boot.
 pub const SYSTEM_BYTES: usize = 4 << 20;
 const BLOCK_BYTES: usize = 4096;
-const RING_BLOCKS: u64 = 3;
 /// Distance between the blocks of the ring, which puts each into an extent of its own.
 const RING_STRIDE: u64 = 1 << 20;
 const FIRST_DISK: &str = "disk0";
@@ -89,12 +89,18 @@ pub fn serve_console(machine: &Machine, console: UnixStream) -> Result<()> {
 
 pub fn use_disk(machine: &Machine) {
     while machine.is_observed() {
+        let is_busy = machine.behaviour().is_busy;
         let has_succeeded = with_disk(machine, |disk, last| match last {
             None => boot(machine, disk).map(Some),
-            Some(last) => append(machine, disk, last + 1).map(Some),
+            Some(last) => {
+                if is_busy {
+                    write_bulk(disk, last)?;
+                }
+                append(machine, disk, last + 1).map(Some)
+            }
         });
         if has_succeeded {
-            sleep(WRITE_INTERVAL);
+            sleep(if is_busy { BUSY_WRITE_INTERVAL } else { WRITE_INTERVAL });
         }
     }
 }
@@ -156,6 +162,12 @@ fn boot(machine: &Machine, disk: &Disk) -> io::Result<u64> {
     }
     machine.report(Experience::Booted { record });
     Ok(record)
+}
+
+/// Fills the space behind the ring, piece by piece.
+fn write_bulk(disk: &Disk, record: u64) -> io::Result<()> {
+    let offset = RING_BLOCKS * RING_STRIDE + record * BULK_BYTES as u64 % RING_STRIDE;
+    disk.write(offset, &block_of(record).repeat(BULK_BYTES / BLOCK_BYTES))
 }
 
 fn append(machine: &Machine, disk: &Disk, record: u64) -> io::Result<u64> {
