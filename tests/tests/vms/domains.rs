@@ -14,10 +14,16 @@ const ROOMS: [[usize; 2]; 2] = [[1, 4], [2, 5]];
 fn spread(cluster: &Cluster, domains: &[&[usize]]) {
     for (index, hosts) in domains.iter().enumerate() {
         for host in *hosts {
-            cluster.run(1, &format!("host set host-{host} --failure-domain domain-{index}"));
+            cluster.run(1, &format!("host set host-{host} --failure-domain domain-{index} --yes"));
         }
     }
-    cluster.run(1, "domain spread on");
+    cluster.run(1, "domain spread on --yes");
+}
+
+fn wait_for_promise(cluster: &Cluster) {
+    until("any one domain may fail", LIMIT, || {
+        cluster.query_any(&["status"])["domains"]["any_may_fail"] == true
+    });
 }
 
 fn voters(cluster: &Cluster, asked: usize) -> Vec<usize> {
@@ -40,27 +46,30 @@ fn bytes_received(cluster: &Cluster, host: usize) -> u64 {
     links[0]["stats64"]["rx"]["bytes"].as_u64().expect("a counter")
 }
 
-/// The large rack has hosts 1 and 4. With a vote for each host, it would take the majority with it.
+/// The large rack has hosts 1 and 2. It begins with two of three copies, and with half of the votes.
 #[test]
 fn writes_continue_without_the_largest_of_three_racks() {
     isolated(|| {
         let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
         cluster.add_host("1G", None);
-        spread(&cluster, &[&[1, 4], &[2], &[3]]);
-        until("each rack has one vote", LIMIT, || matches!(voters(&cluster, 2)[..], [1, 2, 3] | [2, 3, 4]));
+        let writer = Writer::start(WritePlan::through(&cluster, 3));
+        writer.wait_more(50, LIMIT);
+
+        spread(&cluster, &[&[1, 2], &[3], &[4]]);
+        wait_for_promise(&cluster);
+        assert!(matches!(voters(&cluster, 3)[..], [1, 3, 4] | [2, 3, 4]));
 
         let new = cluster.add_host("1G", None);
-        let writer = Writer::start(WritePlan::through(&cluster, 2));
         writer.wait_more(50, LIMIT);
-        assert!(!voters(&cluster, 2).contains(&new), "a host without a domain votes");
+        assert!(!voters(&cluster, 3).contains(&new), "a host without a domain votes");
 
         cluster.kill(1);
-        cluster.kill(4);
-        cluster.ask_first(2);
-        cluster.wait_down(2, 1);
-        cluster.wait_down(2, 4);
+        cluster.kill(2);
+        cluster.ask_first(3);
+        cluster.wait_down(3, 1);
+        cluster.wait_down(3, 2);
         writer.wait_more(50, LIMIT);
-        writer.stop().assert_intact(&cluster, &[3]);
+        writer.stop().assert_intact(&cluster, &[4]);
     });
 }
 
@@ -121,6 +130,7 @@ fn one_room_wins_when_the_link_breaks_and_the_other_takes_over_when_it_burns() {
         losers.iter().for_each(|host| cluster.namespaces().heal(*host));
         until("all copies are in sync", LIMIT, || cluster.has_health("healthy"));
         cluster.assert_copies_equal();
+        wait_for_promise(&cluster);
 
         // The room with the guest burns.
         let host = cluster.wait_vm_runs("web", None);
