@@ -4,7 +4,7 @@ import { Creations } from "./actions.js";
 import { bytes, count, time } from "./format.js";
 import { BACKUP_TONES, LoadBar, Unknown } from "./load.js";
 import { Age, Section, State, Text } from "./parts.js";
-import { all, hostName } from "./store.js";
+import { all, cluster, hostName, link } from "./store.js";
 import { Table } from "./table.js";
 function Failover({ of: { disarmed_until_ms, failure_loses_majority, is_shut_down, unprotected_vms } }) {
     if (disarmed_until_ms)
@@ -18,13 +18,20 @@ function Failover({ of: { disarmed_until_ms, failure_loses_majority, is_shut_dow
         return _jsxs(_Fragment, { children: [_jsx(State, { of: "ok", children: "ready" }), _jsx("small", { children: "Any one host may fail." })] });
     return (_jsxs(_Fragment, { children: [_jsx(State, { of: "warning", children: "incomplete" }), _jsxs("small", { children: ["If ", hostName(worst.host), " fails, ", count(worst.vms.length, "VM"), " cannot restart: ", _jsx(Text, { of: worst.vms[0]?.reason ?? "" }), "."] })] }));
 }
+function Domains({ of: { any_may_fail, exempt, obstacles: [first], spread } }) {
+    if (link.value !== "live")
+        return _jsx(Unknown, {});
+    if (any_may_fail)
+        return _jsxs(_Fragment, { children: [_jsx("a", { href: "/hosts", children: _jsx(State, { of: "ok", children: "ready" }) }), _jsxs("small", { children: ["Any one failure domain may fail", exempt && `; ${exempt}`, "."] })] });
+    return _jsxs(_Fragment, { children: [_jsx("a", { href: "/hosts", children: _jsx(State, { of: spread ? "warning" : "off", children: spread ? "incomplete" : "only named" }) }), _jsxs("small", { children: [_jsx(Text, { of: `Reason: ${first.text}` }), "."] })] });
+}
 const Backups = ({ of }) => (_jsxs(_Fragment, { children: [of.map(({ state, vms }) => _jsx("a", { href: `/vms?q=backup:${state}`, children: _jsxs(State, { of: state, tone: BACKUP_TONES[state], children: [count(vms, "VM"), " ", state] }) }, state)), of.length === 0 && _jsx("span", { class: "dim", children: "no VMs yet" })] }));
 export function Figures({ of }) {
     const total = of?.total ?? undefined;
     const placed = all("vm").filter((vm) => vm.host != null);
     const given = (size) => placed.reduce((sum, vm) => sum + vm[size], 0);
     const gap = of && total && total.hosts < of.hosts.length && _jsxs("small", { class: "reason", children: ["measured on ", total.hosts, " of ", of.hosts.length, " hosts"] });
-    return (_jsxs("dl", { class: "figures", children: [_jsxs("div", { children: [_jsx("dt", { children: "CPU" }), _jsxs("dd", { children: [_jsx(LoadBar, { percent: total?.load.cpu_percent, label: "CPU in use" }), total && _jsxs("small", { children: ["of ", count(total.cpus, "CPU")] }), _jsxs("small", { children: [given("cpus"), " given to VMs"] }), gap] })] }), _jsxs("div", { children: [_jsx("dt", { children: "Memory" }), _jsxs("dd", { children: [_jsx(LoadBar, { percent: total && (100 * total.load.memory_used) / total.memory, label: "memory in use" }), total && _jsxs("small", { children: [bytes(total.load.memory_used), " of ", bytes(total.memory)] }), _jsxs("small", { children: [bytes(given("memory")), " given to VMs"] }), gap] })] }), _jsxs("div", { children: [_jsx("dt", { children: "Failover" }), _jsxs("dd", { children: [of ? _jsx(Failover, { of: of.ha }) : _jsx(Unknown, {}), _jsx(Creations, { of: of?.ha.disarmed_until_ms ? "arm" : "disarm" })] })] }), _jsxs("div", { children: [_jsx("dt", { children: "Backups" }), _jsx("dd", { children: of ? _jsx(Backups, { of: of.backups }) : _jsx(Unknown, {}) })] })] }));
+    return (_jsxs("dl", { class: "figures", children: [_jsxs("div", { children: [_jsx("dt", { children: "CPU" }), _jsxs("dd", { children: [_jsx(LoadBar, { percent: total?.load.cpu_percent, label: "CPU in use" }), total && _jsxs("small", { children: ["of ", count(total.cpus, "CPU")] }), _jsxs("small", { children: [given("cpus"), " given to VMs"] }), gap] })] }), _jsxs("div", { children: [_jsx("dt", { children: "Memory" }), _jsxs("dd", { children: [_jsx(LoadBar, { percent: total && (100 * total.load.memory_used) / total.memory, label: "memory in use" }), total && _jsxs("small", { children: [bytes(total.load.memory_used), " of ", bytes(total.memory)] }), _jsxs("small", { children: [bytes(given("memory")), " given to VMs"] }), gap] })] }), _jsxs("div", { children: [_jsx("dt", { children: "Failover" }), _jsxs("dd", { children: [of ? _jsx(Failover, { of: of.ha }) : _jsx(Unknown, {}), _jsx(Creations, { of: of?.ha.disarmed_until_ms ? "arm" : "disarm" })] })] }), cluster.value?.domains && _jsxs("div", { children: [_jsx("dt", { children: "Failure domains" }), _jsx("dd", { children: _jsx(Domains, { of: cluster.value.domains }) })] }), _jsxs("div", { children: [_jsx("dt", { children: "Backups" }), _jsx("dd", { children: of ? _jsx(Backups, { of: of.backups }) : _jsx(Unknown, {}) })] })] }));
 }
 /** Number of VMs that a row names before the user unfolds it. */
 const NAMED = 12;

@@ -28,7 +28,7 @@ export type AddLoginProvider = { ca?: string | null; client_id: string; client_s
 export type AddNetwork = { bridge?: string | null; name: string; trunk?: string | null; uplink?: string | null; vlan?: number | null; };
 
 /** A request to add a placement rule. */
-export type AddRule = { hosts?: (string)[]; kind: RuleKind; name: string; strict?: boolean; tags?: (string)[]; vms?: (string)[]; };
+export type AddRule = { by_domain?: boolean; domains?: (string)[]; hosts?: (string)[]; kind: RuleKind; name: string; strict?: boolean; tags?: (string)[]; vms?: (string)[]; };
 
 /** A request to add a local user. */
 export type AddUser = { name: string; password: string; role?: Role; tag?: string | null; };
@@ -154,7 +154,7 @@ export type ChangeNetwork = { bridge?: string | null; force?: boolean; trunk?: s
 export type ChangePassword = { old_password: string; password: string; };
 
 /** A change of a placement rule. Omitted fields stay as they are. */
-export type ChangeRule = { add_tags?: (string)[]; add_vms?: (string)[]; hosts?: (string)[] | null; remove_tags?: (string)[]; remove_vms?: (string)[]; strict?: boolean | null; tags?: (string)[] | null; vms?: (string)[] | null; };
+export type ChangeRule = { add_tags?: (string)[]; add_vms?: (string)[]; domains?: (string)[] | null; hosts?: (string)[] | null; remove_tags?: (string)[]; remove_vms?: (string)[]; strict?: boolean | null; tags?: (string)[] | null; vms?: (string)[] | null; };
 
 /** An admin's request to reset a user's password or second factor. It ends the user's sessions. */
 export type ChangeUser = { password?: string | null; remove_totp?: boolean; };
@@ -196,7 +196,7 @@ export type CloudInit = { gateway?: string | null; ip?: string | null; name_serv
 export type ClusterSettings = { migration_rate?: number | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "host-rejected" | "control-state-lost" | "writes-blocked" | "copies-stale" | "writes-in-doubt" | "data-lost" | "host-down" | "host-stopping" | "host-stopped" | "host-removed" | "disk-full" | "disk-nearly-full" | "journal-full" | "journal-nearly-full" | "host-many-copies" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-locked" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "cluster-shutdown" | "update-stopped" | "evacuation-failed" | "upgrade-unconfirmed" | "vm-forced-off" | "clock-skew" | "certificate-expiring" | "logins-failing" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "tpm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "host-stuck" | "host-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "login-provider-failing" | "address-unusable" | "trust-reset-unfinished" | "host-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined" | "rule-broken" | "vm-started-early" | "vm-restarted" | "vm-thaw-overdue" | "vm-shutdown-waiting" | "vm-restart-waiting";
+export type Code = "no-quorum" | "control-slow" | "host-rejected" | "control-state-lost" | "writes-blocked" | "copies-stale" | "writes-in-doubt" | "data-lost" | "host-down" | "domain-down" | "host-stopping" | "host-stopped" | "host-removed" | "disk-full" | "disk-nearly-full" | "journal-full" | "journal-nearly-full" | "host-many-copies" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-locked" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "domain-unprotected" | "ha-disarmed" | "cluster-shutdown" | "update-stopped" | "evacuation-failed" | "upgrade-unconfirmed" | "vm-forced-off" | "clock-skew" | "certificate-expiring" | "logins-failing" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "tpm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "host-stuck" | "host-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "login-provider-failing" | "address-unusable" | "trust-reset-unfinished" | "host-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined" | "rule-broken" | "vm-started-early" | "vm-restarted" | "vm-thaw-overdue" | "vm-shutdown-waiting" | "vm-restart-waiting";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -287,6 +287,30 @@ export type DiskList = { items: (Disk)[]; next?: string | null; revision: number
 
 /** State of a disk. - `ok`: In use. - `full`: In use, but without space for new data. Overwrites and discards are still accepted. - `nearly-full`: In use, with little free space. No new volumes are placed on the disk. - `failed`: Not in use, because of a failed flush or a metadata error. - `missing`: The disk is absent, or its host is down. - `silent`: The disk is present but does not respond. - `slow`: In use, but responding too slowly. - `preparing`: The host is initialising the disk before its first use. The disk has no ID or size yet. - `evacuating`: In use, while its copies move to other disks. The disk receives no new copies. - `evacuated`: All copies have moved to other disks, so the disk can be removed. - `locked`: The disk is encrypted, and waits until it is unlocked. Its data is intact. */
 export type DiskState = "ok" | "full" | "nearly-full" | "failed" | "missing" | "silent" | "slow" | "preparing" | "evacuating" | "evacuated" | "locked";
+
+/** A rack or room. */
+export type Domain = { free_memory: number; hosts: (string)[]; hosts_up: number; memory: number; name: string; pools: (DomainPool)[]; votes: number; };
+
+/** The predicted effect of the failure of a whole domain. */
+export type DomainLoss = { hosts: (string)[]; keeps_majority: boolean; stopped_volumes: (string)[]; vms: (VmRelocation)[]; };
+
+/** A reason why some failure domain must not fail. */
+export type DomainObstacle = { advice: string; code: DomainObstacleCode; text: string; };
+
+/** The kind of a reason why some failure domain must not fail. - `spread-off`: The cluster does not spread over domains. - `too-few-domains`: The hosts are in fewer than two domains. - `no-tie-breaker`: Two domains have no tie-breaker outside them. - `host-without-domain`: A host has no domain. - `votes`: The responding voters outside a domain are no majority. - `volume-unspreadable`: A pool has too few domains for the copies of a volume. - `copies-misplaced`: Copies have yet to move. - `copies-missing`: Too few copies outside a domain are current. - `vm-on-one-copy`: A VM with high availability needs a volume with one copy. - `capacity`: The other domains lack the memory, a network or a CPU model for a VM. - `strict-rule`: Strict rules keep a VM off all hosts in the other domains. - `needs-confirmation`: A VM would wait for the confirmation that its host is off. - `ha-disarmed`: High availability is disarmed. - `cluster-shutdown`: The cluster shuts down, or waits for its hosts. - `unconfirmed`: The responding host cannot confirm that its knowledge is current. - `other`: A kind that only a later release knows. */
+export type DomainObstacleCode = "spread-off" | "too-few-domains" | "no-tie-breaker" | "host-without-domain" | "votes" | "volume-unspreadable" | "copies-misplaced" | "copies-missing" | "vm-on-one-copy" | "capacity" | "strict-rule" | "needs-confirmation" | "ha-disarmed" | "cluster-shutdown" | "unconfirmed" | "other";
+
+/** The disks that one failure domain has in one pool. */
+export type DomainPool = { copies: number; free: number; name: string; size: number; };
+
+/** The answer to the question whether any one failure domain may fail. */
+export type DomainPromise = { any_may_fail: boolean; exempt?: string | null; obstacles: (DomainObstacle)[]; spread: boolean; };
+
+/** All failure domains of the cluster. */
+export type Domains = { domains: (Domain)[]; plan?: SpreadPlan | null; promise?: DomainPromise | null; };
+
+/** The effects of a change of the failure domains. It is empty unless the cluster spreads over them afterwards. */
+export type DomainsChanged = { losses?: (string)[]; plan?: SpreadPlan | null; };
 
 /** An empty query, request body or success response. */
 export type Empty = Record<string, unknown>;
@@ -430,7 +454,7 @@ export type ImportedVm = { boot_disk?: string | null; changed: (string)[]; elaps
 export type InterfaceModel = "virtio" | "e1000e" | "vmxnet3" | "e1000" | "pcnet" | "rtl8139";
 
 /** The identity and credentials issued to a newly admitted host. */
-export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; host: number; map_version?: number; outgrown_volumes?: number; peers: Record<string, unknown>; };
+export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; host: number; map_version?: number; needs_domain?: boolean; outgrown_volumes?: number; peers: Record<string, unknown>; };
 
 /** A host's request to join the cluster, authorised by the secret of a join token. */
 export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; formats?: (number)[]; host_port: number; name: string; proof?: string | null; public_key: string; rejoin?: Rejoin | null; secret: string; tie_breaker?: boolean; };
@@ -547,7 +571,7 @@ export type Peer = { address: string; key: string; };
 export type PersonalToken = { expires_ms: number; is_read_only: boolean; token: string; };
 
 /** A rule about the hosts on which some virtual machines run. */
-export type PlacementRule = { broken?: string | null; conflicts?: (string)[]; hosts: (string)[]; id?: number | null; kind: RuleKind; members?: (string)[]; name: string; revision?: string; strict: boolean; tags?: (string)[]; vms: (string)[]; warnings?: (string)[]; };
+export type PlacementRule = { broken?: string | null; by_domain?: boolean; conflicts?: (string)[]; domains?: (string)[]; hosts: (string)[]; id?: number | null; kind: RuleKind; members?: (string)[]; name: string; revision?: string; strict: boolean; tags?: (string)[]; vms: (string)[]; warnings?: (string)[]; };
 
 /** A page of a list. */
 export type PlacementRuleList = { items: (PlacementRule)[]; next?: string | null; revision: number; total: number; };
@@ -768,6 +792,9 @@ export type SourceKeys = { fingerprints: Record<string, string>; };
 /** The space that a state of a volume takes, for one copy. Blocks that a clone inherits count only for its origin. */
 export type SpaceUsage = { exclusive: number; shared: number; total: number; };
 
+/** The moves that spread the copies over the failure domains. */
+export type SpreadPlan = { bytes: number; copies: number; has_space: boolean; sentences: (string)[]; unprotected_volumes: (string)[]; };
+
 /** A virtual machine's place in the start order. */
 export type StartOrder = { after: (string)[]; is_ready?: boolean | null; ready: Readiness; ready_delay_seconds: number; wait_seconds: number; waits_for: (string)[]; };
 
@@ -775,7 +802,7 @@ export type StartOrder = { after: (string)[]; is_ready?: boolean | null; ready: 
 export type Stats = { charts: (Chart)[]; from_ms: number; step_ms: number; unreachable_hosts: (number)[]; };
 
 /** The state of the cluster, including its hosts, pools and volumes. */
-export type Status = { answered_by: number; cluster: string; control_quorum: boolean; health: Health; hosts: (Host)[]; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; pools: (Pool)[]; problems: (Problem)[]; rebuild?: Rebuild | null; segments: SegmentCounts; unreachable_hosts: (number)[]; version: string; volumes: (Volume)[]; };
+export type Status = { answered_by: number; cluster: string; control_quorum: boolean; domains?: DomainPromise | null; health: Health; hosts: (Host)[]; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; pools: (Pool)[]; problems: (Problem)[]; rebuild?: Rebuild | null; segments: SegmentCounts; unreachable_hosts: (number)[]; version: string; volumes: (Volume)[]; };
 
 /** The object that a problem affects. */
 export type Subject = { id: string; type: ObjectType; };

@@ -41,9 +41,9 @@ export const hostActions = [
     {
         label: "Set failure domain…", role: "admin",
         run: (host) => openDialog({
-            title: `Failure domain of ${host.name}`, about: "The rack or room with which this host may fail. The control plane spreads its voters over them.",
+            title: `Failure domain of ${host.name}`, about: "The rack or room with which this host may fail. Copies may move if the cluster spreads over domains.",
             fields: [{ name: "failure_domain", label: "Name", value: host.failure_domain ?? "" }],
-            verb: "Save", act: async (values) => void (await callApi("PATCH", hostPath(host), { failure_domain: values.failure_domain ?? "" }, host)),
+            verb: "Save", request: (values) => ["PATCH", hostPath(host), { failure_domain: values.failure_domain ?? "" }, host],
         }),
     },
     {
@@ -95,6 +95,17 @@ export const hostActions = [
     },
 ];
 export const hostCreations = [
+    {
+        type: "spread-on", label: "Spread over failure domains…", role: "admin",
+        run: () => openDialog({
+            title: "Spread over failure domains?", about: "Copies, votes and spare memory are placed such that any one domain may fail.",
+            verb: "Turn on", request: () => ["PATCH", "/domains", { spread: true }],
+        }),
+    },
+    {
+        type: "spread-off", label: "Stop spreading over failure domains…", role: "admin", isDangerous: true,
+        run: () => openDialog({ title: "Stop spreading over failure domains?", verb: "Turn off", request: () => ["PATCH", "/domains", { spread: false }] }),
+    },
     {
         type: "host", label: "Add host…", role: "admin",
         run: () => openDialog({

@@ -11,6 +11,7 @@ function vmsField(value = []) {
         : { name: "vms", label: "VMs", kind: "several", options, value };
 }
 const hostsField = (value = []) => ({ name: "hosts", label: "Hosts", kind: "several", options: all("host").filter((host) => !host.tie_breaker).map((host) => host.name), value });
+const domainsField = (value = []) => ({ name: "domains", label: "Failure domains", kind: "lines", value: value.join("\n"), hint: "one per line, instead of hosts; the rule allows each host while it is in one" });
 const tagsField = (value = []) => ({ name: "tags", label: "Tags", kind: "lines", value: value.join("\n"), hint: "one per line; the rule also selects each VM that has one" });
 const strictField = (value = false) => ({ name: "strict", label: "Strict: keep a VM off rather than start it against the rule", kind: "check", value });
 const path = (rule) => objectPath("rules", rule);
@@ -21,7 +22,7 @@ export const ruleActions = [
         label: "Edit…", role: "admin",
         run: (rule) => openDialog({
             title: `Edit rule ${rule.name}`, about: ABOUT,
-            fields: [vmsField(rule.vms), tagsField(rule.tags), ...(rule.kind === "only-on" ? [hostsField(rule.hosts)] : []), strictField(rule.strict)],
+            fields: [vmsField(rule.vms), tagsField(rule.tags), ...(rule.kind === "only-on" ? [rule.domains?.length ? domainsField(rule.domains) : hostsField(rule.hosts)] : []), strictField(rule.strict)],
             verb: "Save", done: showWarnings,
             request: (values) => {
                 // The rule may also have VMs in the bin, which a whole list would drop.
@@ -30,7 +31,7 @@ export const ruleActions = [
                 const keepsHosts = !hosts || (hosts.length === rule.hosts.length && without(hosts, rule.hosts).length === 0);
                 const tags = (values.tags ?? []);
                 const tagChange = { add_tags: without(tags, rule.tags ?? []), remove_tags: without(rule.tags ?? [], tags) };
-                return ["PATCH", path(rule), { ...tagChange, add_vms: without(vms, rule.vms), remove_vms: without(rule.vms, vms), hosts: keepsHosts ? undefined : hosts, strict: values.strict }, rule];
+                return ["PATCH", path(rule), { ...tagChange, add_vms: without(vms, rule.vms), remove_vms: without(rule.vms, vms), hosts: keepsHosts ? undefined : hosts, domains: rule.domains?.length ? (values.domains ?? []) : undefined, strict: values.strict }, rule];
             },
         }),
     },
@@ -77,7 +78,8 @@ export const placementCreations = [
             fields: [
                 { name: "name", label: "Name", required: true },
                 { name: "kind", label: "Keep the VMs", kind: "one", value: "apart", options: [["apart", "apart"], ["together", "together"], ["only-on", "on certain hosts"]] },
-                vmsField(), tagsField(), { ...hostsField(), hint: "only for a rule that keeps the VMs on certain hosts" }, strictField(),
+                { name: "by_domain", label: "Apart means in different failure domains", kind: "check", value: false },
+                vmsField(), tagsField(), { ...hostsField(), hint: "only for a rule that keeps the VMs on certain hosts" }, domainsField(), strictField(),
             ],
             verb: "Create", request: (values) => ["POST", "/rules", values], done: showWarnings,
         }),

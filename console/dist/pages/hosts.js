@@ -3,6 +3,7 @@ import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-ru
 import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
+import { FailureDomains } from "../domains.js";
 import { bytes, count, time } from "../format.js";
 import { ClusterTest, CpuModels } from "../hardware.js";
 import { History } from "../history.js";
@@ -17,9 +18,10 @@ import { HostedVms } from "./vm-list.js";
 const drive = ({ smart }) => !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
 const encryption = (isEncrypted) => (isEncrypted ? "encrypted" : "not encrypted");
 const memory = (host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
-export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, { summary: useCurrent("/summary") }), _jsx(UpgradeReminder, {}), _jsx(UpdateProgress, {}), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
+export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, { summary: useCurrent("/summary") }), _jsx(FailureDomains, {}), _jsx(UpgradeReminder, {}), _jsx(UpdateProgress, {}), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
 const HostTable = ({ summary }) => (_jsx(Table, { title: "Hosts", rows: all("host"), id: (host) => host.id, sort: "host", empty: "No hosts.", tools: _jsxs(_Fragment, { children: [_jsx(Creations, { of: "host" }), _jsx(Creations, { of: "all-hosts" })] }), many: (hosts) => _jsx(BulkActions, { of: "host", them: hosts, name: (host) => host.name }), act: (host) => _jsx(ActionMenu, { of: "host", it: host, name: host.name }), columns: [
         ...hostColumns(summary),
+        { title: "Domain", by: (host) => host.failure_domain ?? "", wide: true, rare: true },
         { title: "Given to VMs", by: memory, show: (host) => bytes(memory(host)), right: true, wide: true },
         { title: "Version", by: (host) => summaryOf(host, summary)?.live?.version ?? "unknown", wide: true },
         { title: "Address", by: (host) => host.address, wide: true },

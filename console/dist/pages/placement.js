@@ -10,7 +10,13 @@ import { Facts, Section, State, Text } from "../parts.js";
 import { hostName } from "../store.js";
 import { Table } from "../table.js";
 const REFRESH_MS = 5000;
-const demand = ({ kind, hosts }) => (kind === "only-on" ? `on ${hosts.join(", ") || "hosts that were removed"}` : kind);
+function demand({ kind, hosts, domains, by_domain }) {
+    if (by_domain)
+        return "in different failure domains";
+    if (domains?.length)
+        return `in ${domains.join(", ")}`;
+    return kind === "only-on" ? `on ${hosts.join(", ") || "hosts that were removed"}` : kind;
+}
 const share = (title, key) => {
     const by = (it) => (100 * it[key]) / (it.usable || 1);
     return { title, by, show: (it) => _jsx(LoadBar, { percent: by(it), label: `memory ${key}` }), right: true };
