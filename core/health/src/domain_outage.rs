@@ -48,8 +48,10 @@ fn outage(facts: &HealthFacts<'_>, name: &str, hosts: &[&Host], found: &mut [Pro
 
     let advice = Code::DomainDown.entry().advice.replace("DOMAIN", name);
     for problem in found {
-        let is_shortage =
-            matches!(problem.code, Code::CopiesMissing | Code::CopiesUnplaceable | Code::HaNoCapacity);
+        let is_shortage = matches!(
+            problem.code,
+            Code::CopiesMissing | Code::CopiesUnplaceable | Code::HaNoCapacity | Code::DomainUnprotected
+        );
         let is_locked_out = problem.subject.hosts().any(|host| map.is_locked_out(host));
         if is_shortage || is_failure(problem) && !is_locked_out {
             problem.advice.clone_from(&advice);
@@ -92,7 +94,8 @@ mod tests {
             }
 
             map.alarms = Some(book.clone().into());
-            let found = problems(&HealthFacts::from_map(&map, HostId(4)));
+            let voters = &[1, 2, 3, 4, 5].map(HostId);
+            let found = problems(&HealthFacts { voters, ..HealthFacts::from_map(&map, HostId(4)) });
             if let Some(change) = debouncer.evaluate(now, &found, &book) {
                 book.apply(change).unwrap();
             }

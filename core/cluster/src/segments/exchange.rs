@@ -66,9 +66,10 @@ fn exchanged(map: &ClusterMap, info: &SegmentInfo, learner: &ReplicaRef) -> Opti
     let is_complete = active.len() >= wanted_copies(map, info);
     let gives_way = |copy: &&ReplicaRef| {
         let is_relieved = relieves(map, info, learner, copy);
+        let fails_with_learner = failing_with(map, &[**copy], learner) > 0;
         match is_crowded(map, active) {
             true => is_relieved || is_complete,
-            false => is_relieved && map.domain_of(copy.host) == map.domain_of(learner.host),
+            false => is_relieved && fails_with_learner,
         }
     };
     let candidates =

@@ -141,7 +141,15 @@ fn lengthen_leases(map: &mut ClusterMap) {
 fn the_reserve_covers_a_whole_domain_only_while_the_cluster_spreads() {
     let mut map = racks("aabbcc", &[1, 3, 5]);
     (1..=4).for_each(|host| run_vm(&mut map, 1000, host, &[1, 3, 5]));
-    let new = NewVm { name: "new".into(), uuid: 77, spec: VmSpec::sized(1, 1000).into(), ..NewVm::default() };
+    let disk = NewDisk {
+        name: "new".into(),
+        size: 1 << 20,
+        copies: 3,
+        pool: "default".into(),
+        ..NewDisk::default()
+    };
+    let spec = VmSpec::sized(1, 1000).into();
+    let new = NewVm { name: "new".into(), uuid: 77, spec, disks: vec![disk.into()], ..NewVm::default() };
     assert_eq!(check_fit(&map, Demand::New(&new), CLOCK), Err(NoRoom::Failover));
 
     map.hosts.values_mut().for_each(|host| host.failure_domain = Some("a".into()));
