@@ -25,8 +25,8 @@ pub fn stands_between_rooms(map: &ClusterMap, host: HostId) -> bool {
     map.is_tie_breaker(host) && map.has_two_rooms()
 }
 
-/// Returns the hosts of the room that is ahead: it has more segments whose copy in the other room is stale. The result is
-/// empty if neither room is ahead.
+/// Returns the hosts of the room that is ahead: it has more segments whose copy in the other room is stale. With equal
+/// data, it is the only room that may run VMs, if the other is in maintenance. The result is empty if neither room is ahead.
 pub fn room_ahead(map: &ClusterMap) -> BTreeSet<HostId> {
     if !map.has_two_rooms() {
         return BTreeSet::new();
@@ -43,9 +43,16 @@ pub fn room_ahead(map: &ClusterMap) -> BTreeSet<HostId> {
     }
 
     let total: usize = leads.values().sum();
-    let ahead = leads.into_iter().find(|(_, count)| 2 * count > total);
-    let is_inside = |host: &HostId| ahead.is_some_and(|(room, _)| map.domain_of(*host) == Some(room));
+    let newer = leads.into_iter().find(|(_, count)| 2 * count > total).map(|(room, _)| room);
+    let ahead = newer.or_else(|| only_room_in_service(map));
+    let is_inside = |host: &HostId| ahead.is_some_and(|room| map.domain_of(*host) == Some(room));
     map.members().filter(|host| !host.is_tie_breaker).map(|host| host.id).filter(is_inside).collect()
+}
+
+fn only_room_in_service(map: &ClusterMap) -> Option<&str> {
+    let in_service = map.working_hosts().filter(|host| host.maintenance_since.is_none());
+    let rooms = BTreeSet::from_iter(in_service.filter_map(|host| map.domain_of(host.id)));
+    rooms.first().copied().filter(|_| rooms.len() == 1)
 }
 
 /// The tie-breaker's part in elections.

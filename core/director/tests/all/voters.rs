@@ -126,6 +126,11 @@ fn a_room_is_ahead_once_the_copies_in_the_other_are_dropped() {
     }
     assert!(map.has_two_rooms() && room_ahead(&map).is_empty());
 
+    // A room in maintenance could start no VM if it won. Newer data still counts more.
+    let now = holdfast_cluster::UnixSeconds(1);
+    must_apply(&mut map, Command::Host(HostCommand::SetMaintenance { host: holders[1], on: true, now }));
+    assert_eq!(room_ahead(&map), [holders[0]].into());
+
     take_down(&mut map, holders[0].0);
     for grant in holdfast_cluster::plan_grants(&map, &Default::default()).grants {
         must_apply(&mut map, Command::Batch(vec![grant]));
