@@ -3,15 +3,25 @@
 //! Once its alarm is raised, the problem lasts until the last host is back. Otherwise each host that boots slowly would get
 //! a message of its own.
 
-use crate::find::{HealthFacts, Isolation};
+use crate::find::HealthFacts;
 use crate::guard_problems::MAX_NAMED_HOSTS;
 use alloc::{format, vec::Vec};
 use holdfast_alarm::{Code, Problem, Severity, Subject};
 use holdfast_cluster::Host;
 use holdfast_types::text::name_some;
 
+/// The advice of a room that reaches no leader. The hosts that it misses may have the only current copies.
+const CUT_OFF_ADVICE: &str = "check the link between the rooms; the other room may have taken over, so ask a host there \
+    before you declare any host lost";
+
 /// Adds the problem of each domain that is down. Its effects in `found` get its advice, because theirs is for one host.
 pub(crate) fn add(facts: &HealthFacts<'_>, found: &mut Vec<Problem>) {
+    if facts.isolation.is_some() && facts.map.has_two_rooms() {
+        for problem in found.iter_mut().filter(|it| it.code == Code::HostDown) {
+            problem.advice = CUT_OFF_ADVICE.into();
+        }
+    }
+
     for (name, hosts) in facts.map.domains() {
         if let Some(problem) = outage(facts, name, &hosts, found) {
             found.insert(0, problem);
@@ -36,8 +46,8 @@ fn outage(facts: &HealthFacts<'_>, name: &str, hosts: &[&Host], found: &mut [Pro
     let mut alarms = map.alarms.iter().flat_map(|registry| registry.active());
     let is_raised = alarms.any(|alarm| alarm.key() == (Code::DomainDown, &subject));
 
-    // A host without a majority may itself be cut off, and must not advise to give up the others.
-    let is_cut_off = matches!(facts.isolation, Some(Isolation::NoQuorum { .. }));
+    // A host that reaches no leader may itself be cut off, and must not advise to give up the others.
+    let is_cut_off = facts.isolation.is_some();
     let is_whole = down.len() == hosts.len() && down.len() > 1 && !is_cut_off;
     let names = name_some(down.iter().map(|host| &host.name), MAX_NAMED_HOSTS);
     if !is_whole {
@@ -64,6 +74,7 @@ fn outage(facts: &HealthFacts<'_>, name: &str, hosts: &[&Host], found: &mut [Pro
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::find::Isolation;
     use crate::problems;
     use alloc::string::{String, ToString};
     use core::ops::Range;
@@ -138,8 +149,19 @@ mod tests {
         assert!(found[1..].iter().all(|it| it.cause_in(&found) == Some(&found[0])), "{found:?}");
         assert!(found.iter().all(|it| it.advice.contains("`holdfast domain lost a`")), "{found:?}");
 
-        let isolation = Some(Isolation::NoQuorum { heard: 1, of: 3, seconds: None });
-        let alone = problems(&HealthFacts { isolation, ..HealthFacts::from_map(&map, HostId(4)) });
-        assert!(alone.iter().all(|it| it.code != Code::DomainDown));
+        // A room that has lost the link to the other still hears a majority, with the tie-breaker.
+        for cut_off in [
+            Isolation::NoQuorum { heard: 1, of: 3, seconds: None },
+            Isolation::Unanswered { heard: 3, of: 5 },
+        ] {
+            let alone =
+                problems(&HealthFacts { isolation: Some(cut_off), ..HealthFacts::from_map(&map, HostId(4)) });
+            assert!(alone.iter().all(|it| it.code != Code::DomainDown));
+        }
+
+        map.hosts.get_mut(&HostId(5)).unwrap().is_tie_breaker = true;
+        let isolation = Some(Isolation::Unanswered { heard: 3, of: 5 });
+        let losing = problems(&HealthFacts { isolation, ..HealthFacts::from_map(&map, HostId(4)) });
+        assert_eq!(losing.iter().filter(|it| it.advice == CUT_OFF_ADVICE).count(), 2);
     }
 }
