@@ -131,7 +131,7 @@ enum Site<'a> {
 fn site<'a>(map: &'a ClusterMap, host: &Host) -> Option<Site<'a>> {
     let domain = map.domain_of(host.id);
     if !host.is_tie_breaker {
-        return domain.filter(|_| !map.is_lost(host.id)).map(Site::Domain);
+        return domain.filter(|_| !host.is_declared_lost).map(Site::Domain);
     }
 
     // A tie-breaker that stands in one of two rooms does not count against that room's equal share.

@@ -422,6 +422,7 @@ pub(crate) mod tests {
                 outages: 0,
                 recent_failures: 0,
                 failed_arrivals: 0,
+                is_declared_lost: false,
                 failure_domain: Default::default(),
                 key,
                 maintenance_since: None,

@@ -276,6 +276,7 @@ fn enter(host: &mut Host, state: HostState) {
     host.recent_failures = host.recent_failures.saturating_add(has_failed.into());
     host.outages += u64::from(host.state.is_responsive() && !state.is_responsive());
     host.is_confirmed_off &= !state.is_responsive();
+    host.is_declared_lost &= !state.is_responsive();
     host.state = state;
 }
 

@@ -19,7 +19,7 @@ impl ClusterMap {
     pub fn domains(&self) -> BTreeMap<&str, Vec<&Host>> {
         let mut domains = BTreeMap::<_, Vec<_>>::new();
         for host in self.members() {
-            if let Some(domain) = self.domain_of(host.id).filter(|_| !self.is_lost(host.id)) {
+            if let Some(domain) = self.domain_of(host.id).filter(|_| !host.is_declared_lost) {
                 domains.entry(domain).or_default().push(host);
             }
         }
@@ -28,10 +28,14 @@ impl ClusterMap {
 
     /// Returns true if the cluster has a tie-breaker, and its other hosts are in exactly two domains.
     pub fn has_two_rooms(&self) -> bool {
+        self.rooms() == Some(2)
+    }
+
+    /// Returns the number of domains beside the tie-breaker. Returns `None` without one, or without the spreading.
+    pub(crate) fn rooms(&self) -> Option<usize> {
         let is_room = |hosts: &&Vec<&Host>| hosts.iter().any(|host| !host.is_tie_breaker);
-        self.spreads_over_domains
-            && self.members().any(|host| host.is_tie_breaker)
-            && self.domains().values().filter(is_room).count() == 2
+        let applies = self.spreads_over_domains && self.members().any(|host| host.is_tie_breaker);
+        applies.then(|| self.domains().values().filter(is_room).count())
     }
 
     /// Returns the rule for the copies in a pool. Hosts count while they are down, so an outage does not relax it.

@@ -55,6 +55,8 @@ pub struct Host {
     pub recent_failures: u32,
     /// Number of migrations to this host that have failed in a row.
     pub failed_arrivals: u32,
+    /// True from `holdfast host lost` until the host responds again. Unlike [`ClusterMap::is_lost`], it is the operator's word.
+    pub is_declared_lost: bool,
 }
 
 impl Host {
@@ -73,6 +75,7 @@ impl Host {
             outages: 0,
             recent_failures: 0,
             failed_arrivals: 0,
+            is_declared_lost: false,
             failure_domain: None,
             maintenance_since: None,
             is_expelled: false,

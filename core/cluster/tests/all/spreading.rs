@@ -172,6 +172,27 @@ fn the_copies_of_the_only_disk_of_a_rack_wait_for_a_disk_in_that_rack() {
 }
 
 #[test]
+fn a_rack_is_not_given_up_with_its_only_disk() {
+    let mut map = racks("aabbc", 3, 4);
+    stop(&mut map, &[5]);
+    must(&mut map, Command::Disk(DiskCommand::Lost { disk: disk_of(5, 0), accept_loss: false }));
+    assert!(map.is_lost(HostId(5)) && map.spread(POOL).is_safe(3));
+
+    must(&mut map, Command::Host(HostCommand::Lost { host: HostId(5), accept_loss: false }));
+    assert!(!map.spread(POOL).is_safe(3));
+}
+
+#[test]
+fn new_volumes_keep_two_copies_after_a_room_is_declared_lost() {
+    let mut map = rooms(2);
+    stop(&mut map, &[3, 4]);
+    for host in [3, 4].map(HostId) {
+        must(&mut map, Command::Host(HostCommand::Lost { host, accept_loss: true }));
+    }
+    assert_eq!(map.default_copies(), 2);
+}
+
+#[test]
 fn a_move_does_not_stand_in_for_the_copy_of_a_rack_that_is_down() {
     let mut map = racks("abcc", 3, 1);
     let from = info(&map, 0).members.into_iter().find(|copy| copy.host.0 > 2).expect("one is in c");

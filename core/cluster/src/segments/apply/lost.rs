@@ -19,7 +19,15 @@ pub(crate) fn host(map: &mut ClusterMap, host: HostId, accept_loss: bool) -> Out
         return Err(CommandError::HostAnswers { host: map.host_name(host) });
     }
     let disks = map.disks_of(host).map(|d| d.id).collect();
-    declare_lost(map, &disks, accept_loss)
+    let outcome = declare_lost(map, &disks, accept_loss)?;
+
+    let is_recorded = map.format >= crate::Format::V0_2;
+    let record = crate::hosts::find(map, host)?;
+    if record.is_declared_lost || !is_recorded {
+        return Ok(outcome);
+    }
+    record.is_declared_lost = true;
+    Ok((SingleResult::Done, Changed::Yes))
 }
 
 pub(crate) fn disk(map: &mut ClusterMap, disk: DiskId, accept_loss: bool) -> Outcome {

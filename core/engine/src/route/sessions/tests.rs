@@ -44,6 +44,7 @@ fn engine() -> Engine {
         outages: 0,
         recent_failures: 0,
         failed_arrivals: 0,
+        is_declared_lost: false,
         failure_domain: Default::default(),
         key: KeyHash([0; 32]),
         maintenance_since: None,

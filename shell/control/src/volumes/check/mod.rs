@@ -398,6 +398,7 @@ mod tests {
                 outages: 0,
                 recent_failures: 0,
                 failed_arrivals: 0,
+                is_declared_lost: false,
                 failure_domain: Default::default(),
                 key: KeyHash::default(),
                 maintenance_since: None,
