@@ -6,7 +6,7 @@
 use crate::HostIndex;
 use crate::ha::{FailureUnit, needed_volumes, stranded_vms};
 use crate::outage::responding_voters;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::{format, vec, vec::Vec};
 use holdfast_cluster::{ClusterMap, DesiredState, Exposure, Host, UnixSeconds, Vm};
@@ -24,6 +24,7 @@ pub enum ObstacleKind {
     NoTieBreaker,
     HostWithoutDomain,
     Votes,
+    BrokenPath,
     VolumeUnspreadable,
     CopiesMisplaced,
     CopiesMissing,
@@ -86,10 +87,24 @@ pub fn obstacles(
     found
 }
 
+/// Returns the obstacle that the map does not show: two hosts that reach each other only through a third.
+///
+/// The relay may fail with its domain. `broken` has the pairs whose direct path is broken.
+pub fn broken_path(map: &ClusterMap, broken: &BTreeSet<(HostId, HostId)>) -> Option<Obstacle> {
+    let is_relayed = |(a, b): &&(HostId, HostId)| map.is_responsive(*a) && map.is_responsive(*b);
+    let (a, b) = broken.iter().find(is_relayed).filter(|_| map.spreads_over_domains)?;
+    let text = format!(
+        "{} and {} reach each other only through another host, which may fail with its domain",
+        map.host_name(*a),
+        map.host_name(*b)
+    );
+    Some(Obstacle::new(ObstacleKind::BrokenPath, text, "repair their path; see `holdfast network check`"))
+}
+
 /// Returns the hosts that need a domain and have none. A tie-breaker without one stands alone.
 pub fn hosts_without_domain(map: &ClusterMap) -> impl Iterator<Item = &Host> {
     map.members()
-        .filter(|host| host.failure_domain.is_none() && !host.is_tie_breaker && !map.is_lost(host.id))
+        .filter(|host| host.failure_domain.is_none() && !host.is_tie_breaker && !host.is_declared_lost)
 }
 
 /// Returns the domains that have a host other than a tie-breaker.

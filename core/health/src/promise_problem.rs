@@ -10,6 +10,7 @@ pub(crate) fn broken_promise(facts: &HealthFacts<'_>) -> Option<Problem> {
     let exposure = &facts.segments.exposure;
     let needs_operator = |obstacle: &Obstacle| match obstacle.kind {
         ObstacleKind::SpreadOff
+        | ObstacleKind::BrokenPath
         | ObstacleKind::CopiesMissing
         | ObstacleKind::Capacity
         | ObstacleKind::HaDisarmed

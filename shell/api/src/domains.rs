@@ -58,6 +58,8 @@ pub enum DomainObstacleCode {
     Capacity,
     /// Strict rules keep a VM off all hosts in the other domains.
     StrictRule,
+    /// Two hosts reach each other only through a third.
+    BrokenPath,
     /// A VM would wait for the confirmation that its host is off.
     NeedsConfirmation,
     /// High availability is disarmed.

@@ -87,6 +87,15 @@ fn one_room_wins_when_the_link_breaks_and_the_other_takes_over_when_it_burns() {
         spread(&cluster, &[&ROOMS[0], &ROOMS[1]]);
         cluster.wait_healthy();
 
+        // One room relays the other's traffic with the tie-breaker, and so must not fail.
+        wait_for_promise(&cluster);
+        ROOMS[1].iter().for_each(|host| cluster.namespaces().cut(*host, &[TIE_BREAKER], Cut::All));
+        until("the promise ends", LIMIT, || {
+            cluster.json(1, &["status"])["domains"]["obstacles"].to_string().contains("broken-path")
+        });
+        ROOMS[1].iter().for_each(|host| cluster.namespaces().heal(*host));
+        wait_for_promise(&cluster);
+
         // The link breaks, and the guest is in the room that does not lead.
         let leader = leader_in_a_room(&cluster);
         let [winners, losers] = rooms_from(leader);

@@ -4,7 +4,7 @@ use crate::common::{CLOCK, activate, cluster, disk_of, must_apply, set_size, set
 use holdfast_cluster::*;
 use holdfast_director::fit::{Demand, NoRoom, check_fit};
 use holdfast_director::ha::predict_domain_loss;
-use holdfast_director::promise::{ObstacleKind, obstacles};
+use holdfast_director::promise::{ObstacleKind, broken_path, obstacles};
 use holdfast_director::spread_plan::SpreadPlan;
 use holdfast_types::*;
 
@@ -135,6 +135,16 @@ fn damage(map: &mut ClusterMap) {
 /// Leaves two hosts that have ever started. Their guests' leases have no end.
 fn lengthen_leases(map: &mut ClusterMap) {
     (3..=6).for_each(|id| host(map, id).incarnation = ProcessIncarnation(0));
+}
+
+#[test]
+fn a_relayed_path_between_running_hosts_ends_the_promise() {
+    let mut map = racks("aabbT", &[1, 3]);
+    let broken = [(HostId(3), HostId(5))].into();
+    assert_eq!(broken_path(&map, &broken).map(|it| it.kind), Some(ObstacleKind::BrokenPath));
+
+    host(&mut map, 3).state = HostState::Down;
+    assert_eq!(broken_path(&map, &broken), None);
 }
 
 #[test]

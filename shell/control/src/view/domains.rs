@@ -4,18 +4,22 @@ use holdfast_api::domains::{
     self as api, Domain, DomainObstacle, DomainObstacleCode, DomainPool, DomainPromise,
 };
 use holdfast_cluster::{ClusterMap, DiskState, Exposure, Host};
-use holdfast_director::promise::{MAX_NAMED, Obstacle, ObstacleKind, obstacles, single_copy_volumes};
+use holdfast_director::promise::{
+    MAX_NAMED, Obstacle, ObstacleKind, broken_path, obstacles, single_copy_volumes,
+};
 use holdfast_director::spread_plan::SpreadPlan;
 use holdfast_director::{HostIndex, usable_mib};
 use holdfast_types::HostId;
 use holdfast_types::text::name_some;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns `None` for a cluster without domains. `is_current` is false if no majority has confirmed the map.
+/// Returns `None` for a cluster without domains. `broken` has the pairs of hosts without a direct path. `is_current` is
+/// false if no majority has confirmed the map.
 pub fn promise(
     map: &ClusterMap,
     exposure: &Exposure,
     voters: &[HostId],
+    broken: &BTreeSet<(HostId, HostId)>,
     is_current: bool,
 ) -> Option<DomainPromise> {
     let spread = map.spreads_over_domains;
@@ -25,6 +29,7 @@ pub fn promise(
 
     let mut obstacles =
         Vec::from_iter(obstacles(map, exposure, voters, crate::unix_seconds()).into_iter().map(obstacle));
+    obstacles.extend(broken_path(map, broken).map(obstacle));
     if obstacles.is_empty() && !is_current {
         obstacles.push(DomainObstacle {
             code: DomainObstacleCode::Unconfirmed,
@@ -45,6 +50,7 @@ fn obstacle(Obstacle { kind, text, advice }: Obstacle) -> DomainObstacle {
         ObstacleKind::NoTieBreaker => DomainObstacleCode::NoTieBreaker,
         ObstacleKind::HostWithoutDomain => DomainObstacleCode::HostWithoutDomain,
         ObstacleKind::Votes => DomainObstacleCode::Votes,
+        ObstacleKind::BrokenPath => DomainObstacleCode::BrokenPath,
         ObstacleKind::VolumeUnspreadable => DomainObstacleCode::VolumeUnspreadable,
         ObstacleKind::CopiesMisplaced => DomainObstacleCode::CopiesMisplaced,
         ObstacleKind::CopiesMissing => DomainObstacleCode::CopiesMissing,

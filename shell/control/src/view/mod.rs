@@ -442,9 +442,8 @@ pub fn status(
     answered_by: HostId,
     problems: Vec<Problem>,
 ) -> Status {
-    let domains = domains::promise(map, &segments.exposure, voters, alone.is_none());
     Status {
-        whole: Cluster { domains, ..cluster_summary(map, segments, leader, alone, answered_by, problems) },
+        whole: cluster_summary(map, segments, leader, alone, answered_by, problems),
         hosts: hosts(map, leader.filter(|_| alone.is_none()), voters),
         pools: pools(map),
         volumes: volumes(map, segments).collect(),

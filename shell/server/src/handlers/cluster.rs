@@ -63,15 +63,19 @@ impl Context {
         let problems =
             health::problems(shared, &self.services.findings, &map, &segments, isolation.as_ref(), preparing);
 
+        let voters = shared.control.metrics().voters;
         let mut status = view::status(
             &map,
             &segments,
             shared.control.leader(),
-            &shared.control.metrics().voters,
+            &voters,
             isolation.as_ref(),
             shared.host,
             problems,
         );
+        let broken = shared.peers.heartbeats().broken_paths();
+        status.whole.domains =
+            view::domains::promise(&map, &segments.exposure, &voters, &broken, isolation.is_none());
         health::add_rebuild(&self.services.findings, &segments, &mut status.whole);
         health::add_forecasts(&self.services.findings, &map, &mut status.pools);
         Ok(status)

@@ -48,8 +48,9 @@ impl Context {
         let map = confirmed.unwrap_or_else(|| view::observed_map(&self.shared));
 
         let voters = self.shared.control.metrics().voters;
+        let broken = self.shared.peers.heartbeats().broken_paths();
         Ok(Domains {
-            promise: view::domains::promise(&map, &Exposure::of(&map), &voters, is_current),
+            promise: view::domains::promise(&map, &Exposure::of(&map), &voters, &broken, is_current),
             domains: view::domains::domains(&map, &voters),
             plan: view::domains::plan(&map),
         })

@@ -123,7 +123,8 @@ impl Context {
         let reports = &reports;
         let clock = unix_seconds();
         let voters = self.shared.control.metrics().voters;
-        summary.domains = view::domains::promise(&map, &segments.exposure, &voters, alone.is_none());
+        let broken = shared.peers.heartbeats().broken_paths();
+        summary.domains = view::domains::promise(&map, &segments.exposure, &voters, &broken, alone.is_none());
         let state = WatchedState { map: &map, segments, summary, leader, voters, reports, progress, clock };
         (Arc::new(state.objects()), map)
     }
