@@ -588,7 +588,11 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
 
     // This dialog has the volume's ID in its body.
     click(&mut browser, "main", "Back up now…");
-    submit(&mut browser, "", "Back up");
+    until("the dialog opens", LIMIT, || browser.evaluate("!!document.querySelector('dialog[open] [name]')") == true);
+    // The request is refused while a policy's backup of the volume runs.
+    let press = "[...document.querySelectorAll('dialog[open] button')].find((it) => it.innerText == 'Back up')?.click(),
+        !document.querySelector('dialog[open]')";
+    until("the backup begins", LIMIT, || browser.evaluate(press) == true);
     assert_same_origin(&browser, &cluster, 1);
 }
 

@@ -11,12 +11,13 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 
-/// The collections whose paths take no name, or that only report on other objects.
-const WITHOUT_NAMES: [&str; 11] = [
+/// The collections whose paths take no name, or that only report on other objects. A domain is a label of hosts.
+const WITHOUT_NAMES: [&str; 12] = [
     "alarms",
     "backups",
     "bin",
     "disks",
+    "domains",
     "imports",
     "join-tokens",
     "mutes",
