@@ -299,11 +299,12 @@ fn lost_majority(
         Some(ended) => format!("was present from {since} until {}", format_utc(ended)),
         None => format!("has been present since {since}"),
     };
+    let electorate = if facts.voters().count() < facts.hosts.len() { "voters" } else { "hosts" };
     let is_planned = absent.iter().all(|outage| outage.kind == Kind::Planned);
     let claims = Vec::from_iter(absent.iter().map(|outage| facts.claim(outage.event)));
     Explanation {
         verdict: if is_planned { Verdict::CauseFound } else { Verdict::NothingConclusive },
-        headline: format!("No majority of the hosts {time}: {reasons}."),
+        headline: format!("No majority of the {electorate} {time}: {reasons}."),
         at_ms: Some(since_ms),
         timeline: claims.clone(),
         causes: claims,

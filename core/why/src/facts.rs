@@ -97,6 +97,8 @@ pub struct HostRecords {
     /// The host's failure domain, if the cluster spreads over domains.
     pub domain: Option<String>,
     pub is_tie_breaker: bool,
+    /// True if the cluster spreads over domains, and the host has no vote at present.
+    pub is_vote_withheld: bool,
     /// The orderly stops that the host has announced to the cluster.
     pub stops: Vec<crate::KnownProblem>,
 }
@@ -310,9 +312,14 @@ impl AccountFacts {
         self.host(host_id).is_some_and(|host| host.events.is_some())
     }
 
+    /// Returns the hosts that count for a majority.
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &HostRecords> {
+        self.hosts.iter().filter(|host| !host.is_vote_withheld)
+    }
+
     /// Returns true if the hosts that answer are not a majority. They cannot tell whether they or the others are cut off.
     pub(crate) fn is_minority_view(&self) -> bool {
-        2 * self.hosts.iter().filter(|host| host.events.is_some()).count() <= self.hosts.len()
+        2 * self.voters().filter(|host| host.events.is_some()).count() <= self.voters().count()
     }
 
     /// Returns the time at which a host was first heard again after `at_ms`.

@@ -129,19 +129,26 @@ pub(crate) fn failures<'a>(outages: &[Outage<'a>]) -> Vec<Outage<'a>> {
 /// Returns the start and end of each period in which some hosts ran, but not a majority. No alarm can be recorded in such
 /// a period.
 pub(crate) fn without_majority(facts: &AccountFacts, outages: &[Outage]) -> Vec<(u64, Option<u64>)> {
-    let mut changes = BTreeMap::<u64, isize>::new();
+    // Each entry has the changes in the number of present hosts, and in that of their votes.
+    let mut changes = BTreeMap::<u64, (isize, isize)>::new();
     for outage in outages {
-        *changes.entry(outage.event.at_ms).or_default() -= 1;
-        if let Some(ended_ms) = outage.ended_ms {
-            *changes.entry(ended_ms).or_default() += 1;
+        let vote = isize::from(!facts.host(outage.host).is_some_and(|host| host.is_vote_withheld));
+        for (at_ms, step) in [(outage.event.at_ms, -1)].into_iter().chain(outage.ended_ms.map(|at| (at, 1))) {
+            let (hosts, votes) = changes.entry(at_ms).or_default();
+            *hosts += step;
+            *votes += step * vote;
         }
     }
+
+    let all_votes = facts.voters().count();
     let mut present = facts.hosts.len();
+    let mut votes = all_votes;
     let mut since = None;
     let mut times = Vec::new();
-    for (at_ms, change) in changes {
-        present = present.saturating_add_signed(change);
-        if (1..=facts.hosts.len() / 2).contains(&present) {
+    for (at_ms, (host_change, vote_change)) in changes {
+        present = present.saturating_add_signed(host_change);
+        votes = votes.saturating_add_signed(vote_change);
+        if present > 0 && 2 * votes <= all_votes {
             since.get_or_insert(at_ms);
         } else if let Some(since) = since.take().filter(|since| at_ms - since >= PASSING_MS) {
             times.push((since, Some(at_ms)));

@@ -502,3 +502,22 @@ fn a_lost_domain_is_named_first_and_the_link_is_blamed_only_if_the_tie_breaker_h
     }
     dark().says(host(3, false), None, down);
 }
+
+#[test]
+fn only_voters_count_for_the_majority() {
+    for (away, has_majority) in [([3, 4], true), ([2, 3], false)] {
+        let mut history = two_rooms();
+        history.0.hosts.truncate(4);
+        history.0.hosts[1].domain = Some("c".into());
+        history.0.hosts[3].is_vote_withheld = true;
+        let others = Vec::from_iter((1..=4).filter(|host| !away.contains(host)));
+        for host in away {
+            history = history.unheard(host, &others, 100, None).silent(host.into());
+        }
+
+        let headline = history.says(cluster(), None, "unreachable").headline;
+        for words in ["No majority of the voters", "itself cut off"] {
+            assert_eq!(headline.contains(words), !has_majority, "{headline}");
+        }
+    }
+}

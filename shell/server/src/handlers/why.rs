@@ -147,6 +147,9 @@ impl Context {
         for (vm, run) in map.vms.values().filter_map(|vm| Some((vm, vm.run?))) {
             guests.entry(run.host).or_default().insert(vm.name.clone(), run.since.as_millis());
         }
+        // A host that has lost its Raft state knows no voters.
+        let voters = self.shared.control.metrics().voters;
+        let may_withhold_votes = map.spreads_over_domains && !voters.is_empty();
         // The account names the hosts whose events are missing.
         let host = |host_id: &HostId| HostRecords {
             host: host_id.0,
@@ -158,6 +161,7 @@ impl Context {
             storage_device: devices.remove(host_id),
             domain: map.domain_of(*host_id).filter(|_| !map.is_former_member(*host_id)).map(String::from),
             is_tie_breaker: map.hosts[host_id].is_tie_breaker,
+            is_vote_withheld: may_withhold_votes && !voters.contains(host_id),
             stops: stops.clone().filter(|it| it.problem.subject.hosts().eq([*host_id])).cloned().collect(),
         };
 
