@@ -8,7 +8,7 @@ use clap::Subcommand;
 use holdfast_api::disks::{
     self, ADD_DISK, AddDisk, DISK, DISKS, DiskState, EVACUATE_DISK, LOSE_DISK, REMOVE_DISK, SetEvacuation,
 };
-use holdfast_api::hosts::DeclareLost;
+use holdfast_api::hosts::{DeclareLost, HOSTS};
 use holdfast_api::size::show;
 use holdfast_control::disks::new_disk::{DiskSpec, DiskSpecError};
 
@@ -129,7 +129,11 @@ impl Disk {
             Disk::Evacuate { disk, cancel, dry_run } => {
                 let disk =
                     context.dry_run(dry_run).send(&EVACUATE_DISK, &disk, &SetEvacuation { on: !cancel })?;
-                output::done(context.json(), &disk, &evacuation_text(&disk, dry_run))
+                output::done(
+                    context.json(),
+                    &disk,
+                    &(evacuation_text(&disk, dry_run) + &unmovable_text(context, &disk)),
+                )
             }
 
             Disk::Lost { disk, accept_loss, dry_run } => {
@@ -164,7 +168,7 @@ impl Disk {
                 if context.json() {
                     return output::json(&disk);
                 }
-                output::line(&(text(&disk, &context.host_names()?) + &unmovable_text(&disk)))
+                output::line(&(text(&disk, &context.host_names()?) + &unmovable_text(context, &disk)))
             }
         }
     }
@@ -182,12 +186,16 @@ fn evacuation_text(d: &disks::Disk, dry_run: bool) -> String {
             format!("is being evacuated; copies to move: {copies}. `holdfast disk ls` shows the progress.")
         }
     };
-    format!("Disk {id} {outcome}{}", unmovable_text(d))
+    format!("Disk {id} {outcome}")
 }
 
 /// Returns a line that explains why an evacuation cannot finish, or nothing if it can.
-fn unmovable_text(d: &disks::Disk) -> String {
+fn unmovable_text(context: &Context, d: &disks::Disk) -> String {
     let Some(evacuation) = d.evacuation.filter(|e| e.unmovable_copies > 0) else { return String::new() };
+    if let Some(domain) = confining_domain(context, d) {
+        return confined_text(evacuation, &d.pool, &domain);
+    }
+
     format!(
         "\nNo other disk can take {} of its copies. {} A copy needs a disk \
          in pool {}, on the same host or on a running host without a copy of its segment. Free space on such a disk, or \
@@ -195,6 +203,26 @@ fn unmovable_text(d: &disks::Disk) -> String {
         evacuation.unmovable_copies,
         space_text(evacuation.unmovable_bytes, evacuation.available_bytes),
         d.pool
+    )
+}
+
+/// Returns the disk's failure domain, if the cluster spreads over domains.
+fn confining_domain(context: &Context, d: &disks::Disk) -> Option<String> {
+    crate::domain::promise_if_spreading(context)?;
+    context.all_pages(&HOSTS, ()).ok()?.into_iter().find(|host| host.id == d.host)?.failure_domain
+}
+
+/// Explains why copies cannot leave a disk in `domain`. The disks of other domains may well have space.
+fn confined_text(evacuation: disks::Evacuation, pool: &str, domain: &str) -> String {
+    let figures = match evacuation.available_bytes {
+        0 => String::new(),
+        available => format!(" {}", space_text(evacuation.unmovable_bytes, available)),
+    };
+    format!(
+        "\nNo other disk can take {} of its copies. Copies are kept apart by failure domain, so these need another disk \
+         of pool {pool} in {domain}, or in a domain without a copy of their segments.{figures} Add such a disk with \
+         `holdfast disk add`, or free space on one; the evacuation then continues by itself.",
+        evacuation.unmovable_copies
     )
 }
 
@@ -273,6 +301,16 @@ fn text(disk: &disks::Disk, names: &HostNames) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_evacuation_names_its_domain_and_speaks_of_space_only_if_a_disk_is_there() {
+        for (available_bytes, has_figures) in [(0, false), (1 << 30, true)] {
+            let evacuation = disks::Evacuation { unmovable_copies: 2, unmovable_bytes: 0, available_bytes };
+            let text = confined_text(evacuation, "default", "rack1");
+            assert!(text.contains("of pool default in rack1"), "{text}");
+            assert_eq!(text.contains("suitable disk"), has_figures, "{text}");
+        }
+    }
 
     #[test]
     fn an_evacuation_names_no_size_that_it_does_not_know() {

@@ -4,8 +4,10 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::Subcommand;
+use holdfast_api::cluster::STATUS;
 use holdfast_api::domains::{
-    self, CHANGE_DOMAINS, ChangeDomains, DOMAIN, DOMAINS, DomainPromise, Domains, DomainsChanged, LOSE_DOMAIN,
+    self, CHANGE_DOMAINS, ChangeDomains, DOMAIN, DOMAINS, DomainObstacleCode, DomainPromise, Domains,
+    DomainsChanged, LOSE_DOMAIN,
 };
 use holdfast_api::hosts::DeclareLost;
 use holdfast_api::size;
@@ -111,10 +113,29 @@ pub fn report(context: &Context, done: &DomainsChanged, dry_run: bool, said: &st
     if dry_run {
         lines.extend(done.losses.iter().map(String::as_str));
         lines.push("Nothing was changed.");
-    } else if done.plan.is_some() {
+    } else if let Some(plan) = &done.plan {
+        let warnings = done.losses.iter().filter(|sentence| !plan.sentences.contains(sentence));
+        lines.extend(warnings.map(String::as_str));
         lines.push("`holdfast domain ls` shows the moves, and whether any one domain may fail.");
     }
     output::done(context.json(), done, &lines.join("\n"))
+}
+
+/// Returns the promise of a cluster that spreads over domains. It only refines a text, so a failure to get it is ignored.
+pub fn promise_if_spreading(context: &Context) -> Option<DomainPromise> {
+    context.ask(&STATUS, ()).ok()?.whole.domains.filter(|promise| promise.spread)
+}
+
+/// Names the failure after which all VMs can restart, given that they can after that of any one host.
+pub fn covered_failure(promise: Option<&DomainPromise>) -> &'static str {
+    let strands_vms = |code| matches!(code, DomainObstacleCode::Capacity | DomainObstacleCode::StrictRule);
+    match promise {
+        Some(promise) if promise.any_may_fail => "any one failure domain",
+        Some(promise) if promise.obstacles.iter().any(|it| strands_vms(it.code)) => {
+            "any one host (but not of every failure domain)"
+        }
+        _ => "any one host",
+    }
 }
 
 /// Returns the lines of `status` about the promise, each with its line break.

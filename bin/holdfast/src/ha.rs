@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::host_names::HostNames;
-use crate::{output, value};
+use crate::{domain, output, value};
 use clap::Subcommand;
 use holdfast_api::domains::{DOMAIN_WHAT_IF, DomainLoss};
 use holdfast_api::ha::{CHANGE_HA, ChangeHa, DISARM, Disarm, HA, HaStatus, WHAT_IF};
@@ -87,7 +87,11 @@ impl Ha {
             Ha::Arm => disarm(0)?,
         };
 
-        if context.json() { output::json(&status) } else { output::line(&text(&status, &names)) }
+        if context.json() {
+            return output::json(&status);
+        }
+        let covered = domain::covered_failure(domain::promise_if_spreading(context).as_ref());
+        output::line(&text(&status, covered, &names))
     }
 }
 
@@ -113,7 +117,7 @@ fn domain_text(loss: &DomainLoss, names: &HostNames) -> String {
     format!("{}\n\n{vms}", output::fields(9, &facts))
 }
 
-fn text(status: &HaStatus, names: &HostNames) -> String {
+fn text(status: &HaStatus, covered: &str, names: &HostNames) -> String {
     let mut lines = vec![match status.disarmed_until_ms {
         Some(until) => {
             format!("Disarmed until {}: VMs of a failed host are not restarted.", output::time(until))
@@ -128,7 +132,7 @@ fn text(status: &HaStatus, names: &HostNames) -> String {
     } else if status.failure_loses_majority {
         lines.push("If a host fails now, the control plane has no majority, and no VM restarts.".into());
     } else if status.unprotected_vms.is_empty() {
-        lines.push("There is capacity to restart the VMs of any one host.".into());
+        lines.push(format!("There is capacity to restart the VMs of {covered}."));
     }
 
     for loss in &status.unprotected_vms {

@@ -1,6 +1,7 @@
 //! `holdfast status`.
 
 use crate::cluster::update::status_line;
+use crate::domain::{covered_failure, promise_if_spreading};
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::host_names::HostNames;
@@ -37,14 +38,20 @@ impl Status {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         if self.summary {
             let summary = context.ask(&SUMMARY, ())?;
-            return output::done(context.json(), &summary, &summary::text(&summary));
+            if context.json() {
+                return output::json(&summary);
+            }
+            let covered = covered_failure(promise_if_spreading(context).as_ref());
+            return output::line(&summary::text(&summary, covered));
         }
         let status = context.ask(&STATUS, ())?;
         if context.json() {
             return output::json(&status);
         }
         let update = status_line(&context.ask(&UPDATE, ())?).unwrap_or_default();
-        output::line(&text(&status, &(update + &summary::text(&context.ask(&SUMMARY, ())?))))
+        let summary =
+            summary::text(&context.ask(&SUMMARY, ())?, covered_failure(status.whole.domains.as_ref()));
+        output::line(&text(&status, &(update + &summary)))
     }
 }
 

@@ -24,13 +24,14 @@ pub fn load_text(load: Load, cpus: u64, memory: u64) -> String {
     format!("{} % of {cpus} CPUs, {used} of {memory} memory", load.cpu_percent)
 }
 
-pub fn text(summary: &Summary) -> String {
+/// `covered` names the failure that the spare capacity covers.
+pub fn text(summary: &Summary, covered: &str) -> String {
     let load = summary.total.as_ref().map_or("not measured yet".into(), |total| {
         let text = load_text(total.load, total.cpus, total.memory);
         let all = summary.hosts.len();
         if total.hosts == all { text } else { format!("{text} (measured on {} of {all} hosts)", total.hosts) }
     });
-    let mut rows = vec![("load", load), ("failover", failover_text(&summary.ha))];
+    let mut rows = vec![("load", load), ("failover", failover_text(&summary.ha, covered))];
     if !summary.backups.is_empty() {
         let counts =
             summary.backups.iter().map(|count| format!("{} {}", count.vms, output::api_name(&count.state)));
@@ -45,14 +46,14 @@ pub fn text(summary: &Summary) -> String {
     output::fields(10, &rows)
 }
 
-fn failover_text(ha: &HaStatus) -> String {
+fn failover_text(ha: &HaStatus, covered: &str) -> String {
     let stranded: usize = ha.unprotected_vms.iter().map(|loss| loss.vms.len()).sum();
     match ha.disarmed_until_ms {
         Some(until) => format!("disarmed until {}", output::time(until)),
         None if ha.is_shut_down => "none; no VM restarts until the cluster resumes".into(),
         None if ha.failure_loses_majority => "none; too few hosts would be left after a failure".into(),
         None if stranded > 0 => format!("{stranded} of the VMs could not restart; see `holdfast ha show`"),
-        None => "ready; the VMs of any one host can restart on the others".into(),
+        None => format!("ready; the VMs of {covered} can restart on the others"),
     }
 }
 

@@ -10,7 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
-use holdfast_cluster::{ClusterMap, DesiredState, UnixSeconds, Vm};
+use holdfast_cluster::{ClusterMap, DesiredState, Host, UnixSeconds, Vm};
 use holdfast_types::{HostId, SnapshotId, VolumeId};
 
 /// The hosts that are assumed to fail together.
@@ -48,9 +48,11 @@ impl FailureUnit<'_> {
     }
 }
 
-/// Returns true if the failover capacity must cover a whole domain. No reserve could cover the only one.
+/// Returns true if the failover capacity must cover a whole domain. No reserve could cover the only one that is up.
 pub fn reserves_for_domains(map: &ClusterMap) -> bool {
-    map.spreads_over_domains && working_domains(map).len() > 1
+    let is_up =
+        |hosts: &&Vec<&Host>| hosts.iter().any(|host| !host.is_tie_breaker && map.is_responsive(host.id));
+    map.spreads_over_domains && map.domains().values().filter(is_up).count() > 1
 }
 
 /// Predicts where the VMs of `host` would restart if it died now. None restarts unless the other `voters`

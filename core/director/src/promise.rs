@@ -101,6 +101,44 @@ pub fn broken_path(map: &ClusterMap, broken: &BTreeSet<(HostId, HostId)>) -> Opt
     Some(Obstacle::new(ObstacleKind::BrokenPath, text, "repair their path; see `holdfast network check`"))
 }
 
+/// Returns warnings for a change of domains or rules, in whole sentences. They name the obstacles that the change adds,
+/// except for those that the cluster mends by itself.
+pub fn warnings_for_change(before: &ClusterMap, after: &ClusterMap, clock: UnixSeconds) -> Vec<String> {
+    if !after.spreads_over_domains {
+        return Vec::new();
+    }
+
+    // Votes and copies follow the domains, so their present places do not matter.
+    let lasting = |map: &ClusterMap| {
+        let exposure = Exposure { unspreadable: Exposure::of(map).unspreadable, ..Exposure::default() };
+        obstacles(map, &exposure, &[], clock).into_iter().filter(|it| it.kind != ObstacleKind::Votes)
+    };
+    let known = Vec::from_iter(lasting(before).map(|it| it.text));
+    let added = lasting(after).filter(|it| !known.contains(&it.text));
+    let mut warnings = Vec::from_iter(added.map(|it| {
+        format!("With this change, not every failure domain may fail: {}; {}.", it.text, it.advice)
+    }));
+
+    let old = working_domains(before);
+    let new = working_domains(after);
+    if before.has_two_rooms() && new.len() > 2 {
+        warnings.push(format!(
+            "With this change, the two rooms become the failure domains {}, and new volumes get three copies. Check the \
+             name if you did not mean that.",
+            new.join(", ")
+        ));
+    }
+    for (name, rule) in &after.rules {
+        let has_host_in = |domains: &[&str]| domains.iter().any(|domain| rule.domains.contains(*domain));
+        if has_host_in(&old) && !has_host_in(&new) {
+            warnings.push(format!(
+                "With this change, rule {name} has no host left; name other domains with `holdfast rule set {name} --domains`."
+            ));
+        }
+    }
+    warnings
+}
+
 /// Returns the hosts that need a domain and have none. A tie-breaker without one stands alone.
 pub fn hosts_without_domain(map: &ClusterMap) -> impl Iterator<Item = &Host> {
     map.members()
@@ -118,9 +156,38 @@ pub fn single_copy_volumes(map: &ClusterMap) -> impl Iterator<Item = &str> {
     map.volumes.values().filter(|it| it.copies == 1 && !it.is_hidden()).map(|it| it.name.as_str())
 }
 
-/// Names some volumes for a sentence.
+/// Names some volumes for a sentence. Those in the bin come last, under the names that the bin's commands take.
 pub fn volume_names(map: &ClusterMap, volumes: impl IntoIterator<Item = VolumeId>) -> String {
-    name_some(volumes.into_iter().filter_map(|id| Some(&map.volumes.get(&id)?.name)), MAX_NAMED)
+    let entries = bin_entries(map);
+    let (binned, others): (Vec<_>, Vec<_>) = volumes.into_iter().partition(|id| entries.contains_key(id));
+    let binned = BTreeSet::from_iter(binned.iter().map(|id| format!("{} (in the bin)", entries[id])));
+    let others = others.iter().filter_map(|id| Some(map.volumes.get(id)?.name.clone()));
+    name_some(others.chain(binned), MAX_NAMED)
+}
+
+/// Returns the name of the entry that holds each volume in the bin.
+fn bin_entries(map: &ClusterMap) -> BTreeMap<VolumeId, &str> {
+    map.bin
+        .values()
+        .flat_map(|entry| entry.volumes.iter().map(move |id| (*id, entry.name.as_str())))
+        .collect()
+}
+
+/// Returns the next step for `volumes` that have more copies than their domains can keep apart.
+pub(crate) fn unspreadable_advice(map: &ClusterMap, volumes: &[VolumeId]) -> String {
+    let mut advice = String::from(match map.has_two_rooms() {
+        true => {
+            "lower each volume to two copies with `holdfast volume set` or `holdfast vm set`, clones before their images \
+             and templates, and give each pool disks in both rooms"
+        }
+        false => "add disks to their pools in further domains, or change their number of copies",
+    });
+
+    let entries = bin_entries(map);
+    if volumes.iter().any(|id| entries.contains_key(id)) {
+        advice += "; what is in the bin needs `holdfast bin restore` before its copies can change, or `holdfast bin rm`";
+    }
+    advice
 }
 
 fn unnamed_hosts(map: &ClusterMap) -> Option<Obstacle> {
@@ -136,13 +203,25 @@ fn unnamed_hosts(map: &ClusterMap) -> Option<Obstacle> {
 fn missing_tie_breaker(map: &ClusterMap, rooms: &[&str]) -> Option<Obstacle> {
     let [first, second] = rooms else { return None };
     let is_elsewhere = |host: &Host| map.domain_of(host.id).is_none_or(|domain| !rooms.contains(&domain));
-    (!map.members().any(|host| host.is_tie_breaker && is_elsewhere(host))).then(|| {
-        Obstacle::new(
-            ObstacleKind::NoTieBreaker,
-            format!("{first} and {second} are the only failure domains, and no tie-breaker is outside them"),
-            "add a host at a third site with `holdfast join --tie-breaker`, or add a third domain",
-        )
-    })
+    let tie_breakers = || map.members().filter(|host| host.is_tie_breaker);
+    if tie_breakers().any(is_elsewhere) {
+        return None;
+    }
+
+    let advice = match tie_breakers().next() {
+        Some(Host { name, .. }) => format!(
+            "the tie-breaker {name} is in one of them, so move it to a third site, and run \
+             `holdfast host set {name} --failure-domain ''`"
+        ),
+        None if map.volumes.values().any(|volume| volume.copies > 2) => {
+            "add a host in a third domain; a tie-breaker is enough only if no volume has more than two copies"
+                .into()
+        }
+        None => "add a host at a third site with `holdfast join --tie-breaker`, or add a third domain".into(),
+    };
+    let text =
+        format!("{first} and {second} are the only failure domains, and no tie-breaker is outside them");
+    Some(Obstacle::new(ObstacleKind::NoTieBreaker, text, advice))
 }
 
 fn missing_votes(map: &ClusterMap, voters: &[HostId]) -> Option<Obstacle> {
@@ -163,13 +242,7 @@ fn exposed_data(map: &ClusterMap, exposure: &Exposure) -> Vec<Obstacle> {
     let mut found = Vec::new();
     if !exposure.unspreadable.is_empty() {
         let names = volume_names(map, exposure.unspreadable.iter().copied());
-        let advice = match map.has_two_rooms() {
-            true => {
-                "give each volume two copies with `holdfast volume set` or `holdfast vm set`, and each pool disks \
-                     in both rooms"
-            }
-            false => "add disks to their pools in further domains, or change their number of copies",
-        };
+        let advice = unspreadable_advice(map, &exposure.unspreadable);
         let text =
             format!("these volumes have more copies than the domains of their pools can keep apart: {names}");
         found.push(Obstacle::new(ObstacleKind::VolumeUnspreadable, text, advice));

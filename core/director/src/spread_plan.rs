@@ -2,7 +2,7 @@
 //!
 //! The estimate reads every segment, so only an operator's request may ask for it.
 
-use crate::promise::{MAX_NAMED, single_copy_volumes, volume_names};
+use crate::promise::{MAX_NAMED, single_copy_volumes, unspreadable_advice, volume_names};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::{format, vec, vec::Vec};
@@ -110,6 +110,9 @@ impl SpreadPlan {
         }));
 
         sentences.extend(self.unspreadable_sentence(map));
+        if map.has_two_rooms() && !self.unspreadable.is_empty() {
+            sentences.push(format!("To protect them, {}.", unspreadable_advice(map, &self.unspreadable)));
+        }
         let single = name_some(single_copy_volumes(map), MAX_NAMED);
         if !single.is_empty() {
             sentences.push(format!("These volumes stay unprotected, because they have one copy: {single}."));

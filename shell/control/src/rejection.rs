@@ -206,6 +206,12 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             return (Refused, format!("`holdfast volume show {name}` lists its copies"));
         }
         E::WouldLower { .. } => (Refused, "confirm that you want fewer copies"),
+        // Only a deleted volume has this character in its name.
+        E::CloneHasMoreCopies { clone, .. } if clone.contains('~') => (
+            Refused,
+            "that clone is in the bin, or only its own clones hold it; restore it with `holdfast bin restore` and lower \
+             its copies first, or delete it with `holdfast bin rm`; if `holdfast bin held` lists it, flatten its clones",
+        ),
         E::CloneHasMoreCopies { .. } => {
             (Refused, "lower the copies of the clone first, or flatten it and delete its older snapshots")
         }

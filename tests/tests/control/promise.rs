@@ -43,6 +43,8 @@ fn status_promises_that_a_rack_may_fail_only_while_that_holds() {
     says(&cluster, "domain show b", "votes    1");
     says(&cluster, "ha what-if --domain c", "keeps its majority");
     says(&cluster, "host set 3 --failure-domain b --dry-run", "too few domains");
+    says(&cluster, "host set 3 --failure-domain b --dry-run", "not every failure domain may fail");
+    says(&cluster, "ha show", "the VMs of any one failure domain");
     assert!(cluster.refused(1, &["domain", "lost", "c", "--yes"]).contains("is still running"));
 
     cluster.run(1, "volume rm scratch --now --yes");

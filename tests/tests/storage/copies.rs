@@ -47,7 +47,8 @@ fn a_volume_that_began_on_one_host_becomes_safe_under_writes_and_can_give_its_co
         cluster.try_cli(2, &["volume", "rm", "clone", "--yes", "--force"]).is_ok()
             || cluster.run(2, "bin ls").contains("clone")
     });
-    assert!(refusal("volume set base --copies 2 --yes").contains("is the origin of clone 'clone~"));
+    let said = refusal("volume set base --copies 2 --yes");
+    assert!(said.contains("is the origin of clone 'clone~") && said.contains("bin restore"), "{said}");
 
     until("the copies are lowered", LIMIT, || {
         cluster.try_cli(2, &["volume", "set", VOLUME, "--copies", "1", "--yes"]).is_ok()

@@ -3,8 +3,8 @@
 use crate::common::{CLOCK, activate, cluster, disk_of, must_apply, set_size, set_used, vms_with_copies};
 use holdfast_cluster::*;
 use holdfast_director::fit::{Demand, NoRoom, check_fit};
-use holdfast_director::ha::predict_domain_loss;
-use holdfast_director::promise::{ObstacleKind, broken_path, obstacles};
+use holdfast_director::ha::{predict_domain_loss, reserves_for_domains};
+use holdfast_director::promise::{ObstacleKind, broken_path, obstacles, warnings_for_change};
 use holdfast_director::spread_plan::SpreadPlan;
 use holdfast_types::*;
 
@@ -198,4 +198,80 @@ fn the_plan_counts_the_moves_and_names_the_domain_that_lacks_space() {
     assert_eq!((SpreadPlan::of(&map).copies, Exposure::of(&map).is_mending), (1, true));
     place(&mut map, DEMO, &[1, 2, 3, 5]);
     assert_eq!(SpreadPlan::of(&map), SpreadPlan::default());
+}
+
+#[test]
+fn the_reserve_is_kept_per_host_while_only_one_domain_is_up() {
+    for (layout, down, expected) in
+        [("aabbT", &[1][..], true), ("aabbT", &[1, 2], false), ("aabbcc", &[1, 2], true)]
+    {
+        let mut map = racks(layout, &[1, 3]);
+        down.iter().for_each(|id| host(&mut map, *id).state = HostState::Down);
+        assert_eq!(reserves_for_domains(&map), expected, "{down:?} of {layout}");
+    }
+}
+
+#[test]
+fn the_advice_fits_the_copies_the_tie_breaker_and_the_bin() {
+    type Change = fn(&mut ClusterMap);
+    let into_bin: Change = |map| {
+        let entry = BinEntry { name: "gone".into(), volumes: vec![DEMO.volume], ..BinEntry::default() };
+        map.bin.insert(1, entry.into());
+    };
+    let cases: [(&str, &[u16], Change, &str); 6] = [
+        ("aabb", &[1, 3], |_| {}, "; add a host at a third site"),
+        ("aabb", &[1, 2, 3], |_| {}, "; add a host in a third domain"),
+        ("aabbT", &[1, 3], |map| host(map, 5).failure_domain = Some("a".into()), "--failure-domain ''"),
+        ("aabbT", &[1, 2, 3], |_| {}, ": demo; lower each volume to two copies"),
+        ("aabbT", &[1, 2, 3], into_bin, ": gone (in the bin);"),
+        ("aabbT", &[1, 2, 3], into_bin, "`holdfast bin rm`"),
+    ];
+    for (layout, holders, change, words) in cases {
+        let mut map = racks(layout, holders);
+        change(&mut map);
+        let first = obstacles(&map, &Exposure::of(&map), &voters(&map), CLOCK).remove(0);
+        let said = format!("{}; {}", first.text, first.advice);
+        assert!(said.contains(words), "{said}");
+    }
+
+    let rooms = racks("aabbT", &[1, 2, 3]);
+    assert!(SpreadPlan::of(&rooms).sentences(&rooms).concat().contains("lower each volume to two copies"));
+}
+
+#[test]
+fn a_change_of_a_domain_warns_only_of_what_the_cluster_cannot_mend() {
+    for (layout, holders, id, domain, words) in [
+        ("aabbcc", &[1, 3, 5][..], 3, "a", None),
+        ("aabb", &[1, 3], 2, "b", None),
+        ("aabbT", &[1, 3], 5, "a", Some("no tie-breaker is outside them")),
+        ("abc", &[1, 2, 3], 3, "a", Some("not every failure domain may fail")),
+        ("aabbT", &[1, 3], 4, "typo", Some("become the failure domains a, b, typo")),
+    ] {
+        let before = racks(layout, holders);
+        let mut after = before.clone();
+        host(&mut after, id).failure_domain = Some(domain.into());
+        let said = warnings_for_change(&before, &after, CLOCK).concat();
+        assert!(words.map_or(said.is_empty(), |words| said.contains(words)), "{layout}: {said}");
+    }
+}
+
+#[test]
+fn a_rule_warns_if_it_ends_the_promise_or_loses_its_last_host() {
+    let mut free = racks("aabbcc", &[1, 3, 5]);
+    run_vm(&mut free, 100, 1, &[1, 3, 5]);
+    let rule = Rule {
+        kind: RuleKind::OnlyOn([].into()),
+        vms: [free.vm_named("vm0").unwrap().history].into(),
+        is_strict: true,
+        tags: [].into(),
+        by_domain: false,
+        domains: ["a".into()].into(),
+    };
+    let mut bound = free.clone();
+    bound.rules.insert("home".into(), rule.into());
+    assert!(warnings_for_change(&free, &bound, CLOCK).concat().contains("vm0 could not restart"));
+
+    let mut renamed = bound.clone();
+    (1..=2).for_each(|id| host(&mut renamed, id).failure_domain = Some("d".into()));
+    assert!(warnings_for_change(&bound, &renamed, CLOCK).concat().contains("rule home has no host left"));
 }

@@ -82,7 +82,11 @@ pub fn domains(map: &ClusterMap, voters: &[HostId]) -> Vec<Domain> {
             .filter_map(|host| map.capabilities(host.id))
             .map(|it| usable_mib(it) << 20)
             .sum(),
-        free_memory: hosts.iter().map(|host| index.free_mib_on(host.id) << 20).sum(),
+        free_memory: hosts
+            .iter()
+            .filter(|host| host.state.is_responsive())
+            .map(|host| index.free_mib_on(host.id) << 20)
+            .sum(),
         pools: pools(map, &hosts),
     };
     by_name.into_iter().map(domain).collect()

@@ -15,7 +15,8 @@ use holdfast_control::disks::encryption;
 use holdfast_control::membership::members::Stop;
 use holdfast_control::observe::load;
 use holdfast_control::observe::report::ask_for_reports;
-use holdfast_control::view;
+use holdfast_control::{unix_seconds, view};
+use holdfast_director::promise::warnings_for_change;
 use holdfast_events::ClusterAction;
 use holdfast_types::HostId;
 use std::time::Duration;
@@ -126,13 +127,17 @@ impl Context {
     async fn change_host(self, host: String, request: ChangeHost) -> Result<DomainsChanged, ApiError> {
         let host = self.find_host(&host)?;
         let name = request.failure_domain;
+        let before = self.newest_map().await;
         self.propose(Command::Host(HostCommand::SetFailureDomain {
             host,
             name: Some(name.clone()).filter(|name| !name.is_empty()),
         }))
         .await?;
         self.audit(ClusterAction::FailureDomainSet { host, name });
-        Ok(self.domains_changed().await)
+
+        let mut changed = self.domains_changed().await;
+        changed.losses.extend(warnings_for_change(&before, &*self.newest_map().await, unix_seconds()));
+        Ok(changed)
     }
 
     async fn confirm_off(self, host: String) -> Result<(), ApiError> {

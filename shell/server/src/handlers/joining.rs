@@ -188,9 +188,9 @@ impl Context {
         }
 
         // A new host may raise the default number of copies. Outgrown volumes are those of the default pool that now have
-        // fewer.
+        // fewer. If the cluster spreads over domains, the default is open until the new host has one.
         let after = self.newest_map().await;
-        let outgrown = after.outgrown_volumes(&before).count();
+        let outgrown = if after.spreads_over_domains { 0 } else { after.outgrown_volumes(&before).count() };
         if outgrown > 0 {
             events.audit(
                 &caller,

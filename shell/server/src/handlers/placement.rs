@@ -17,6 +17,7 @@ use holdfast_control::rejection::rejected;
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::moves::{Move, Plan, hold, why_avoided, why_unmovable};
 use holdfast_director::outlook::restarts_blocked_under;
+use holdfast_director::promise::warnings_for_change;
 use holdfast_events::ClusterAction;
 use holdfast_types::{HostId, text::name_some};
 use std::collections::{BTreeMap, BTreeSet};
@@ -182,11 +183,13 @@ impl Context {
     }
 
     async fn save_rule(&self, name: &str, command: PlacementCommand) -> Result<PlacementRule, ApiError> {
+        let before = self.newest_map().await;
         self.propose(Command::Placement(command)).await?;
         let map = self.newest_map().await;
         let mut rule = find(&map, name)?;
         let blocked = restarts_blocked_under(&map, name);
         rule.warnings.extend(blocked.iter().map(|warning| format!("Virtual machine {warning}.")));
+        rule.warnings.extend(warnings_for_change(&before, &map, unix_seconds()));
 
         let tagged = rule.tags.iter().map(|tag| format!("the VMs with the tag {tag}"));
         let vms = name_some(tagged.chain(rule.vms.iter().cloned()), MAX_SHOWN);

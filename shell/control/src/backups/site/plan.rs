@@ -382,6 +382,14 @@ impl Planner<'_> {
             self.warn(format!("{warning}: {}.", some_names(names)));
         }
 
+        if !self.map.spreads_over_domains && self.map.members().any(|host| host.failure_domain.is_some()) {
+            self.warn(
+                "This cluster does not spread over its failure domains. Name the domain of each host and run \
+                 `holdfast domain spread on` before the restore, or copies have to move afterwards."
+                    .into(),
+            );
+        }
+
         let hosts_mib: u64 = self.map.all_capabilities().map(|(_, host)| usable_mib(host)).sum();
         if memory_mib > hosts_mib {
             let [needed, there] = [memory_mib, hosts_mib].map(|mib| show(mib << 20));
