@@ -116,10 +116,11 @@ impl World {
         })
     }
 
-    /// Waits until a message has announced an alarm with this code.
-    pub fn expect_message(&mut self, code: &str, since: Duration) -> Result<()> {
+    /// Waits until a message names the host in an alarm with this code. An alarm that returns before its end was
+    /// announced needs no second message.
+    pub fn expect_message(&mut self, code: &str, host: HostIndex) -> Result<()> {
         self.wait_for(|world, _, _| {
-            let is_told = world.witness.count_messages(code, since) > 0;
+            let is_told = world.witness.is_alarmed_about(code, host);
             Ok(Vec::from_iter((!is_told).then(|| format!("nobody-told: no message has the alarm {code}"))))
         })
     }

@@ -20,7 +20,7 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
         "POST /alarms/{alarm}/acknowledge", "POST /mutes", "DELETE /mutes/{mute}",
     ]),
     ("They follow a loss or damage that lasts, but each fault of a history passes.", &[
-        "POST /disks/{disk}/lost", "POST /hosts/{host}/lost", "POST /hosts/{host}/expel", "POST /domains/{domain}/lost",
+        "POST /disks/{disk}/lost", "POST /hosts/{host}/expel",
         "POST /salvage", "POST /volumes/{volume}/salvage", "POST /volumes/{volume}/resolve",
         "POST /volumes/{volume}/check-differences", "DELETE /backup-targets/{target}/vanished",
     ]),
@@ -44,7 +44,9 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
     ("They share their handlers with those for a VM.", &[
         "PUT /volumes/{volume}/snapshot-schedule", "DELETE /volumes/{volume}/snapshot-schedule",
     ]),
-    ("Random histories send them, but only after a fault.", &["POST /disks", "POST /hosts/{host}/confirm-off"]),
+    ("Random histories send them, but only after a fault.", &[
+        "POST /disks", "POST /hosts/{host}/confirm-off", "POST /hosts/{host}/lost", "POST /domains/{domain}/lost",
+    ]),
     ("Each installation sends it, but inside TLS.", &["POST /join"]),
 ];
 

@@ -102,6 +102,8 @@ pub struct Witness {
     /// The codes of the alarms that a message has announced as new, with the times of their arrival.
     raised: Vec<(Duration, Value)>,
     open_alarms: BTreeSet<String>,
+    /// The last summaries of the alarms that no message has resolved, by their codes and subjects.
+    open_summaries: BTreeMap<(String, String), String>,
     reports: File,
     inbox: File,
 }
@@ -115,6 +117,7 @@ impl Witness {
             told: Vec::new(),
             raised: Vec::new(),
             open_alarms: BTreeSet::new(),
+            open_summaries: BTreeMap::new(),
             reports: File::open(REPORTS)?,
             inbox: File::open(MESSAGES)?,
         })
@@ -138,10 +141,13 @@ impl Witness {
                 ["alarms", "effects"].into_iter().filter_map(|list| message[list].as_array()).flatten()
             {
                 let code = alarm["code"].as_str().unwrap_or_default();
+                let key = (code.to_owned(), alarm["subject"].to_string());
                 if message["kind"] == "ended" {
+                    self.open_summaries.remove(&key);
                     self.open_alarms.remove(code);
                 } else {
                     self.open_alarms.insert(code.into());
+                    self.open_summaries.insert(key, alarm["summary"].to_string());
                     self.told.push((now, alarm.clone()));
                 }
             }
@@ -256,6 +262,13 @@ impl Witness {
     /// Returns true if the last message with this code has not resolved it.
     pub fn is_alarmed(&self, code: &str) -> bool {
         self.open_alarms.contains(code)
+    }
+
+    /// Returns true if an alarm with this code has named the host, and no message has resolved it.
+    pub fn is_alarmed_about(&self, code: &str, host: HostIndex) -> bool {
+        self.open_summaries
+            .iter()
+            .any(|((open, _), summary)| open == code && summary.contains(&host_name(host)))
     }
 
     /// Returns how often an alarm with this code was announced.

@@ -37,27 +37,27 @@ impl History {
         let asked = self.any_host()?;
         // The guests write the data that will move.
         self.world.pass(Duration::from_secs(3))?;
-        let lowers_first = self.one_in(2);
-        if site.layout.has_rooms() && lowers_first {
-            self.keep_two_copies(asked)?;
+        let sets_copies_first = self.one_in(2);
+        if sets_copies_first {
+            self.set_copies(asked, site.copies)?;
         }
 
         for host in 0..site.names.len() {
             self.order(asked, &site.naming(host))?;
         }
         self.order(asked, "domain spread on")?;
-        if site.layout.has_rooms() && !lowers_first {
-            self.keep_two_copies(asked)?;
+        if !sets_copies_first {
+            self.set_copies(asked, site.copies)?;
         }
-        Ok(Chore { asked, seconds: 25, ..Chore::default() })
+        Ok(Chore { asked, seconds: 15, ..Chore::default() })
     }
 
-    /// Lowers the copies of the images last, because an origin has as many as its clones.
-    fn keep_two_copies(&mut self, asked: HostIndex) -> Result<()> {
+    /// Changes the images last, because an origin has as many as its clones.
+    fn set_copies(&mut self, asked: HostIndex, copies: u8) -> Result<()> {
         let mut volumes = self.world.cluster.list::<Value>(asked, "volumes")?.unwrap_or_default();
         volumes.sort_by_key(|volume| volume["origin"].is_null());
-        for volume in volumes.iter().filter(|volume| volume["copies"] != 2) {
-            self.order(asked, &format!("volume set {} --copies 2", text(&volume["name"])))?;
+        for volume in volumes.iter().filter(|volume| volume["copies"] != copies) {
+            self.order(asked, &format!("volume set {} --copies {copies}", text(&volume["name"])))?;
         }
         Ok(())
     }

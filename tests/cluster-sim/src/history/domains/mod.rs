@@ -73,6 +73,7 @@ struct Site {
     layout: Layout,
     /// The domain that each host should have. The tie-breaker is last, and may have none.
     names: Vec<String>,
+    copies: u8,
 }
 
 impl Site {
@@ -140,7 +141,10 @@ impl History {
         for (host, machine) in self.world.cluster.kernel.hosts.iter_mut().enumerate() {
             machine.storage.faults.insert(disk_file(host), flush);
         }
-        Ok(Site { layout, names })
+
+        // Only a fourth copy lets the promise outlast the loss of a host, and so meet a rebuild.
+        let copies = if layout.has_rooms() { 2 } else { self.pick(&[2, 3, 3, 4, 4]) };
+        Ok(Site { layout, names, copies })
     }
 
     fn make_guests_busy(&mut self, is_busy: bool) -> Result<()> {

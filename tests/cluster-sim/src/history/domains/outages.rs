@@ -23,6 +23,8 @@ const DECISION_TIME: Duration = Duration::from_secs(20);
 struct Moment {
     status: Value,
     is_updating: bool,
+    /// True if the look before did not show the promise.
+    follows_gap: bool,
 }
 
 impl Moment {
@@ -39,6 +41,7 @@ impl Moment {
             (", during a move", self.is_copying() && !lacks_copies),
             (", during a rebuild", self.is_copying() && lacks_copies),
             (", during an update", self.is_updating),
+            (", just as it appeared", self.follows_gap && is_promised(&self.status)),
         ];
         for (phase, _) in phases.iter().filter(|(_, applies)| *applies) {
             count(format_args!("{outage} {promise} the promise{phase}"));
@@ -92,12 +95,13 @@ impl History {
             let asked = if is_present { chore.asked } else { self.any_host()? };
             let is_updating = self.world.round.has_command("cluster update")
                 && self.read(asked, "cluster/update")?["state"] == "running";
-            let moment = Moment { status: self.read(asked, "status")?, is_updating };
+            let moment =
+                Moment { status: self.read(asked, "status")?, is_updating, follows_gap: !was_promised };
 
             let is_promised = is_promised(&moment.status);
             let odds = match (is_promised, moment.is_copying()) {
                 (true, true) => Some(2),
-                (true, false) if !was_promised => Some(2),
+                (true, false) if moment.follows_gap => Some(2),
                 (true, false) if is_updating => Some(10),
                 (false, true) => Some(12),
                 _ => None,
@@ -137,7 +141,7 @@ impl History {
             self.world.expect_protected_guests()?;
             // A host that was away before has had its own alarm.
             if victims.len() > 1 {
-                self.world.expect_message(DOMAIN_DOWN, began)?;
+                self.world.expect_message(DOMAIN_DOWN, victims[0])?;
             }
             self.world.pass(AFTERMATH)?;
             let messages = self.world.witness.count_messages(DOMAIN_DOWN, began);
