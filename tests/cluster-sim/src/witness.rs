@@ -99,7 +99,7 @@ pub struct Witness {
     qemus: BTreeMap<Pid, Qemu>,
     /// The alarms in all messages, with the times of their arrival.
     told: Vec<(Duration, Value)>,
-    /// The codes of the alarms that a message has announced as new, with the times of their arrival.
+    /// The alarms that a message has announced as new, with the times of their arrival.
     raised: Vec<(Duration, Value)>,
     open_alarms: BTreeSet<String>,
     /// The last summaries of the alarms that no message has resolved, by their codes and subjects.
@@ -136,7 +136,7 @@ impl Witness {
             narrate(now, format_args!("    message: {}", text.lines().next().unwrap_or_default()));
 
             let raised = message["alarms"].as_array().filter(|_| message["kind"] == "raised");
-            self.raised.extend(raised.into_iter().flatten().map(|alarm| (now, alarm["code"].clone())));
+            self.raised.extend(raised.into_iter().flatten().map(|alarm| (now, alarm.clone())));
             for alarm in
                 ["alarms", "effects"].into_iter().filter_map(|list| message[list].as_array()).flatten()
             {
@@ -271,9 +271,10 @@ impl Witness {
             .any(|((open, _), summary)| open == code && summary.contains(&host_name(host)))
     }
 
-    /// Returns how often an alarm with this code was announced.
-    pub fn count_messages(&self, code: &str, since: Duration) -> usize {
-        self.raised.iter().filter(|(time, raised)| *time >= since && raised == code).count()
+    /// Returns the summary from each announcement of an alarm with this code.
+    pub fn announcements(&self, code: &str, since: Duration) -> Vec<String> {
+        let recent = self.raised.iter().filter(|(time, alarm)| *time >= since && alarm["code"] == code);
+        recent.map(|(_, alarm)| alarm["summary"].to_string()).collect()
     }
 
     pub fn has_critical_message(&self, since: Duration) -> bool {

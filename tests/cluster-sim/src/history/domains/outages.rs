@@ -7,7 +7,7 @@ use crate::faults::Fault;
 use crate::guest::BULK_BYTES;
 use crate::history::{History, count};
 use crate::kernel::HostIndex;
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,6 +18,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const AFTERMATH: Duration = Duration::from_secs(12);
 /// Time in which the cluster must choose one of two rooms that cannot reach each other.
 const DECISION_TIME: Duration = Duration::from_secs(20);
+/// Time after which a room without a leader has sent its own alarms.
+const OWN_ALARMS_TIME: Duration = Duration::from_secs(75);
 
 /// The operator's last look at the cluster.
 struct Moment {
@@ -144,7 +146,7 @@ impl History {
                 self.world.expect_message(DOMAIN_DOWN, victims[0])?;
             }
             self.world.pass(AFTERMATH)?;
-            let messages = self.world.witness.count_messages(DOMAIN_DOWN, began);
+            let messages = self.world.witness.announcements(DOMAIN_DOWN, began).len();
             ensure!(messages <= 1, "told-twice: {messages} messages say that a domain is down");
 
             if !is_tie_breaker && victims.len() == hosts.len() && self.one_in(3) {
@@ -182,6 +184,7 @@ impl History {
         tie_breaker: HostIndex,
     ) -> Result<()> {
         moment.count("broken links between rooms");
+        let began = self.world.now();
         self.world.switch_link(rooms, false);
         self.world.pass(DECISION_TIME)?;
 
@@ -192,9 +195,25 @@ impl History {
             let places = self.world.places_of_protected_guests();
             let has_won = |room: &&[HostIndex]| places.iter().all(|host| room.contains(host));
             let names = Vec::from_iter(places.iter().copied().map(host_name));
-            ensure!(rooms.iter().any(has_won), "split-rooms: guests run in both rooms, on {names:?}");
+            let winner = rooms.into_iter().find(has_won);
+            let winner =
+                winner.with_context(|| format!("split-rooms: guests run in both rooms, on {names:?}"))?;
+            if winner.len() > 1 {
+                self.expect_no_blame(winner, began)?;
+            }
         }
         self.world.switch_link(rooms, true);
+        Ok(())
+    }
+
+    /// Fails if a message calls the room down that has won. Its advice would give up the only current copies.
+    fn expect_no_blame(&mut self, winner: &[HostIndex], began: Duration) -> Result<()> {
+        let decided_at = began + DECISION_TIME;
+        self.world.pass((began + OWN_ALARMS_TIME).saturating_sub(self.world.now()))?;
+
+        let summaries = self.world.witness.announcements(DOMAIN_DOWN, decided_at);
+        let blames_winner = summaries.iter().any(|summary| summary.contains(&host_name(winner[0])));
+        ensure!(!blames_winner, "misnamed: the room that has won is called down: {summaries:?}");
         Ok(())
     }
 
