@@ -588,7 +588,9 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
 
     // This dialog has the volume's ID in its body.
     click(&mut browser, "main", "Back up now…");
-    until("the dialog opens", LIMIT, || browser.evaluate("!!document.querySelector('dialog[open] [name]')") == true);
+    until("the dialog opens", LIMIT, || {
+        browser.evaluate("!!document.querySelector('dialog[open] [name]')") == true
+    });
     // The request is refused while a policy's backup of the volume runs.
     let press = "[...document.querySelectorAll('dialog[open] button')].find((it) => it.innerText == 'Back up')?.click(),
         !document.querySelector('dialog[open]')";
