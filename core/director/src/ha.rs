@@ -63,7 +63,10 @@ pub fn predict_failover(
     host: HostId,
     clock: UnixSeconds,
 ) -> Vec<PlannedMigration> {
-    let hosts = with_kept_room(map);
+    let mut hosts = with_kept_room(map);
+    if let Some(domain) = map.domain_of(host) {
+        hosts.refuges.plan(map, domain);
+    }
     let vms = vms_by_host(&hosts).remove(&host).unwrap_or_default();
     restart(hosts.without(&[host]), vms, Outage::of(map, voters, host), clock).map(planned).collect()
 }

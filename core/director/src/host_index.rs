@@ -5,6 +5,7 @@
 
 use crate::migration::{Obstacle, has_hardware};
 use crate::network_faults::NetworkFaults;
+use crate::refuges::Refuges;
 use crate::restarts::{KeptRooms, yields_to};
 use crate::rules::{Position, Wishes};
 use crate::update::yielding_host;
@@ -45,6 +46,7 @@ pub struct HostIndex<'a> {
     pub(crate) waiting: Arc<BTreeMap<VmId, Result<HostId, PendingReason>>>,
     /// The room on each host for the restarts that wait for their guests.
     pub(crate) kept: Arc<BTreeMap<HostId, KeptRooms<'a>>>,
+    pub(crate) refuges: Refuges,
 }
 
 /// A host and the memory that its VMs use.
@@ -80,6 +82,7 @@ impl<'a> HostIndex<'a> {
             planned: BTreeMap::new(),
             waiting: Arc::default(),
             kept: Arc::default(),
+            refuges: Refuges::default(),
         };
 
         let hosts = map.all_capabilities().map(|(host, capabilities)| HostLoad {
@@ -132,7 +135,8 @@ impl<'a> HostIndex<'a> {
     }
 
     pub(crate) fn choose_host(&self, vm: &Vm) -> Result<HostId, PendingReason> {
-        self.choose_among(vm, &self.wishes(vm), &self.hosts)
+        let best = self.choose_among(vm, &self.wishes(vm), &self.hosts)?;
+        Ok(self.refuge_instead_of(vm, best).unwrap_or(best))
     }
 
     /// Chooses one of `hosts` for a start. The `wishes` are what the placement rules ask for this VM.
@@ -203,7 +207,7 @@ impl<'a> HostIndex<'a> {
         let claim = vm.interrupted_on().map(|host| self.map.is_responsive(host));
         // A pinned VM has no other host to go to.
         let is_pinned = self.pinned_host(vm).is_some();
-        (Reverse((vm.spec.settings.priority, claim, is_pinned)), self.turn(vm))
+        (Reverse((vm.spec.settings.priority, claim, is_pinned)), self.turn(vm), vm.id)
     }
 
     /// Returns the only host on which a VM without high availability starts: its previous one, unless that has left

@@ -35,6 +35,7 @@ pub mod promise;
 pub mod protection;
 mod reclaim;
 pub mod references;
+mod refuges;
 pub mod rehearsals;
 mod restarts;
 pub mod rooms;

@@ -7,6 +7,7 @@ use crate::HostObservation;
 use crate::ha::is_silent;
 use crate::host_index::{HostIndex, HostLoad};
 use crate::migration::Obstacle;
+use crate::refuges::Refuges;
 use crate::start_order::{StartGate, Waited};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -267,6 +268,7 @@ pub struct VmScheduler {
     /// The time until which each host may still hold a lease on the other side of a partition. A host whose heartbeats
     /// return with a fault stays down, so its state does not show this.
     silent_until: BTreeMap<HostId, Time>,
+    refuges: Refuges,
 }
 
 impl VmScheduler {
@@ -290,6 +292,13 @@ impl VmScheduler {
                 !host.state.is_responsive() && host.outages == absence.outage
             })
         });
+
+        // One plan serves all hosts of a domain that have gone down together.
+        let newly_down =
+            map.members().filter(|it| !it.state.is_responsive() && !self.absences.contains_key(&it.id));
+        let hit_domains = BTreeSet::from_iter(newly_down.filter_map(|host| map.domain_of(host.id)));
+        self.refuges.forget_recovered(map);
+        hit_domains.into_iter().for_each(|domain| self.refuges.plan(map, domain));
 
         for host in map.hosts.values().filter(|host| !host.state.is_responsive()) {
             let absence = self.absences.entry(host.id).or_insert(Absence {
@@ -338,6 +347,7 @@ impl VmScheduler {
         }
 
         let mut hosts = HostIndex::new(map);
+        hosts.refuges = self.refuges.clone();
         let mut just_started = just_started(map, clock);
 
         due.sort_by_cached_key(|vm| hosts.start_rank(vm));

@@ -1,11 +1,16 @@
 //! Tests for the promise that any one failure domain may fail, and for the capacity and the moves behind it.
 
-use crate::common::{CLOCK, activate, cluster, disk_of, must_apply, set_size, set_used, vms_with_copies};
+use crate::common::{
+    CLOCK, TERMS, activate, all_alive, apply_decision, at, cluster, disk_of, must_apply, set_size, set_used,
+    vms_with_copies,
+};
 use holdfast_cluster::*;
 use holdfast_director::fit::{Demand, NoRoom, check_fit};
-use holdfast_director::ha::{predict_domain_loss, reserves_for_domains};
+use holdfast_director::ha::{predict_domain_loss, predict_failover, reserves_for_domains};
 use holdfast_director::promise::{ObstacleKind, broken_path, obstacles, warnings_for_change};
 use holdfast_director::spread_plan::SpreadPlan;
+use holdfast_director::{Leader, waits_for_host};
+use holdfast_liveness::Liveness;
 use holdfast_types::*;
 
 const DEMO: SegmentId = SegmentId { volume: VolumeId(1), index: 0 };
@@ -274,4 +279,56 @@ fn a_rule_warns_if_it_ends_the_promise_or_loses_its_last_host() {
     let mut renamed = bound.clone();
     (1..=2).for_each(|id| host(&mut renamed, id).failure_domain = Some("d".into()));
     assert!(warnings_for_change(&bound, &renamed, CLOCK).concat().contains("rule home has no host left"));
+}
+
+/// Kills the hosts one after the other. The deaths are `gap` seconds apart, and the leader decides every two seconds.
+fn kill_in_turn(map: &mut ClusterMap, hosts: &[u16], gap: u64) {
+    let mut leader = Leader::new(TERMS);
+    let mut seen = all_alive(map);
+    let mut deaths = hosts.iter().map(|id| HostId(*id));
+    for second in (0..hosts.len() as u64 * gap + 20).step_by(2) {
+        if second % gap == 0
+            && let Some(host) = deaths.next()
+        {
+            must_apply(
+                map,
+                Command::Host(HostCommand::Down { host, incarnation: map.hosts[&host].incarnation }),
+            );
+            seen.get_mut(&host).unwrap().liveness = Liveness::Dead;
+        }
+        leader.observe_map(at(second), map);
+        let decision = leader.decide(at(second), UnixSeconds(CLOCK.0 + second), map, &seen);
+        apply_decision(map, &decision);
+    }
+}
+
+#[test]
+fn all_vms_return_in_whichever_order_the_hosts_of_a_promised_domain_die() {
+    let sizes = [100, 450, 1000];
+    let mut promised = 0;
+    for case in 0..sizes.len().pow(4) {
+        let mut map = racks("aabbc", &[1]);
+        for (digit, host) in [2, 1, 1, 3].into_iter().enumerate() {
+            let memory_mib = sizes[case / sizes.len().pow(digit as u32) % sizes.len()];
+            run_vm(&mut map, memory_mib, host, &[1, 3, 5]);
+        }
+        if !missing(&map).is_empty() {
+            continue;
+        }
+
+        promised += 1;
+        for (order, gap) in [([1, 2], 2), ([2, 1], 2), ([1, 2], 14), ([2, 1], 14)] {
+            let mut map = map.clone();
+            kill_in_turn(&mut map, &order, gap);
+            let off = map.real_vms().find(|vm| waits_for_host(&map, vm));
+            assert_eq!(off.map(|vm| &vm.name), None, "case {case}: hosts {order:?} die {gap} s apart");
+        }
+
+        let predicted = predict_failover(&map, &voters(&map), HostId(1), CLOCK);
+        kill_in_turn(&mut map, &[1], 2);
+        for vm in predicted {
+            assert_eq!(vm.to.ok(), map.vms[&vm.vm].run.map(|run| run.host), "case {case}");
+        }
+    }
+    assert!(promised > 40, "{promised}");
 }
