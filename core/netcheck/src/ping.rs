@@ -29,6 +29,8 @@ struct Peer {
     answered: u16,
     /// Number of rounds for which the peer still counts as running.
     heard: u8,
+    /// The round of the peer's last ping.
+    last_round: Option<u64>,
     is_reached: bool,
     failing: Option<FailingPath>,
     device: String,
@@ -36,6 +38,15 @@ struct Peer {
 }
 
 impl Peer {
+    /// Counts the peer as running once it has lasted from one round to another. A daemon in a crash loop sends a ping at
+    /// each start, and is dead when it should answer. Each start begins with a distant round.
+    fn hear_ping(&mut self, round: u64) {
+        let since_last = self.last_round.replace(round).map(|last| round.wrapping_sub(last));
+        if since_last.is_some_and(|rounds| (1..=u64::from(HEARD_ROUNDS)).contains(&rounds)) {
+            self.heard = HEARD_ROUNDS;
+        }
+    }
+
     fn end_round(&mut self) {
         let lost = match self.answered {
             // The peer's own pings arrive, so it runs and would answer. The pings to it must be lost.
@@ -111,7 +122,7 @@ impl Pinger {
         peer.rival = body[15..].first_chunk().copied().filter(|mac| *mac != [0; 6]);
         peer.device = String::from_utf8_lossy(&body[21..]).trim_end_matches('\0').into();
         if body[0] == 0 {
-            peer.heard = HEARD_ROUNDS;
+            peer.hear_ping(round);
             return Some((from, self.datagram(true, from, round, size)));
         }
         match round == self.round {

@@ -312,3 +312,18 @@ fn a_device_that_works_for_one_network_again_is_no_longer_blamed_as_a_whole() {
         assert_eq!(Vec::from_iter(judge.problems().map(|it| &it.subject.id)), [subject]);
     }
 }
+
+#[test]
+fn a_daemon_in_a_crash_loop_is_no_one_way_path() {
+    let pinger = |host| Pinger::new(Key::new([0; 32]), HostId(host), true);
+    for (rounds_apart, is_one_way) in [(1, true), (900, false)] {
+        let mut watcher = pinger(1);
+        for round in 0..10 {
+            watcher.begin_round(round, &[(HostId(2), 1500)].into());
+            for (_, ping) in pinger(2).begin_round(round * rounds_apart, &[(HostId(1), 1500)].into()) {
+                watcher.receive(&ping);
+            }
+        }
+        assert_eq!(!watcher.report(|_| false).failing.is_empty(), is_one_way, "{rounds_apart}");
+    }
+}

@@ -117,7 +117,7 @@ impl HostProbes {
         self.pinger.lock().set_key(key);
     }
 
-    /// Pings the other hosts for ever. `first_round` must differ at each start.
+    /// Pings the other hosts for ever. `first_round` must be far from the rounds of earlier starts.
     pub async fn ping(
         &self,
         socket: UdpSocket,
