@@ -7,7 +7,7 @@
 use crate::namespaces;
 use crate::process::{ChildGuard, clusters_dir, target_dir, test_name};
 use crate::until;
-use crate::wait::assert_in_time;
+use crate::wait::{TIMEOUT_MARK, assert_in_time};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{ChildStdin, Command, Stdio};
@@ -151,7 +151,11 @@ impl Guest {
             let line = line.unwrap_or_else(|_| panic!("the guest ended during {script}\n{said}"));
             match line.trim_end().strip_prefix(MARK) {
                 Some("0") => return said,
-                Some(code) => panic!("the guest's {script} ended with {code}:\n{said}"),
+                Some(code) => {
+                    let failure = format!("the guest's {script} ended with {code}:\n{said}");
+                    assert_in_time(!said.contains(TIMEOUT_MARK), &failure);
+                    panic!("{failure}");
+                }
                 None => said += &(line + "\n"),
             }
         }

@@ -11,6 +11,11 @@ pub fn run_dir(host: usize) -> String {
     format!("/run/openvswitch{host}")
 }
 
+fn uptime_seconds() -> u64 {
+    let uptime = std::fs::read_to_string("/proc/uptime").expect("/proc is mounted");
+    uptime.split('.').next().and_then(|seconds| seconds.parse().ok()).expect("the file begins with a number")
+}
+
 /// The database server and the switch of one host. Both are killed on drop.
 pub struct OpenVswitch {
     /// The command prefix that runs a program on the host, with this Open vSwitch.
@@ -40,6 +45,9 @@ impl OpenVswitch {
         let mut prefix = vec![format!("OVS_RUNDIR={run_dir}")];
         prefix.extend(["OVS_DBDIR", "OVS_LOGDIR"].map(|name| format!("{name}={}", folder.display())));
         prefix.extend(enter.iter().map(|word| word.to_string()));
+
+        // Open vSwitch 3.1.0 counts no processor in the first ten seconds after a boot. If it starts then, it passes no frames.
+        until("the machine has been up for ten seconds", LIMIT, || uptime_seconds() > 10);
         let mut ovs = Self { prefix, folder, daemons: Vec::new() };
         ovs.restart();
         ovs

@@ -175,7 +175,7 @@ fn check_hosts(disks: &[Candidate], spread: &Spread, copies: usize) -> Result<()
         return Err(PlaceError::TooFewHosts { need: copies, have, up, need_up });
     }
 
-    // One of two rooms has no write quorum. It can seal, so a takeover drops the other room's copy at once.
+    // A single room has no write quorum. It can seal, so a takeover drops the other room's copy at once.
     let (have, up) = places(spread);
     if have < copies || up < seal_quorum(copies) {
         return Err(PlaceError::TooFewDomains { have, up });

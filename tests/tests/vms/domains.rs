@@ -87,7 +87,7 @@ fn one_room_wins_when_the_link_breaks_and_the_other_takes_over_when_it_burns() {
         spread(&cluster, &[&ROOMS[0], &ROOMS[1]]);
         cluster.wait_healthy();
 
-        // One room relays the other's traffic with the tie-breaker, and so must not fail.
+        // The room that relays the other's traffic with the tie-breaker must not fail.
         wait_for_promise(&cluster);
         ROOMS[1].iter().for_each(|host| cluster.namespaces().cut(*host, &[TIE_BREAKER], Cut::All));
         until("the promise ends", LIMIT, || {
