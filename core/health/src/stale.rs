@@ -17,8 +17,15 @@ pub(crate) fn stale_problem(map: &ClusterMap, stale: &StaleVolumes) -> Option<Pr
     let current = BTreeSet::from_iter(stale.values().flat_map(|it| it.current_hosts.iter().copied()));
     let has = map.host_names(current.iter().copied());
     let lacks = stale_hosts(map, stale);
-    let what =
-        format!("I/O to {volumes} waits: the latest writes are on {has} only, and {lacks} had not caught up");
+    // A broken link between two rooms makes all copies of one room stale at once, also those that miss no write.
+    let what = match map.has_two_rooms() {
+        true => format!(
+            "I/O to {volumes} waits: {lacks} fell out of sync, and any later writes are on {has} only"
+        ),
+        false => format!(
+            "I/O to {volumes} waits: the latest writes are on {has} only, and {lacks} had not caught up"
+        ),
+    };
 
     let salvage = "`holdfast volume salvage --all`, which first says what is lost";
     let give_up = |host: &HostId| match (map.is_responsive(*host), map.host_name(*host)) {
@@ -67,6 +74,12 @@ pub fn stale_losses(map: &ClusterMap, stale: &StaleVolumes) -> Vec<String> {
     let mut losses = Vec::from([format!(
         "A salvage loses the writes to {volumes} that {hosts} has missed; `holdfast why` shows when it was away."
     )]);
+    if map.has_two_rooms() {
+        losses.push(
+            "The cluster does not know which volumes were written meanwhile, so it names idle ones too."
+                .into(),
+        );
+    }
     losses.extend(mixing_losses(map, stale, &hosts));
     losses.extend(names(map, stale, |it| it.lacks_task).map(|volumes| {
         format!(
@@ -245,6 +258,29 @@ mod tests {
             SegmentCommand::Activated { segment: info.key, epoch, tail: LogPosition::new(epoch, Lsn(1)) };
         apply(&mut map, SingleCommand::Segment(activated)).expect("the grant is pending");
         map
+    }
+
+    #[test]
+    fn two_rooms_do_not_claim_that_a_stale_copy_has_missed_writes() {
+        let mut map = cluster(Format::V0_2);
+        for (host, room) in map.hosts.values_mut().zip(["a", "b", "b"]) {
+            host.failure_domain = Some(room.into());
+        }
+        map.hosts.get_mut(&HostId(3)).expect("a third host").is_tie_breaker = true;
+        let volume = StaleVolume {
+            segments: 1,
+            current_hosts: [HostId(1)].into(),
+            stale_hosts: [HostId(2)].into(),
+            ..StaleVolume::default()
+        };
+        let stale = StaleVolumes::from([(VolumeId(1), volume)]);
+
+        for spreads in [false, true] {
+            map.spreads_over_domains = spreads;
+            let summary = stale_problem(&map, &stale).expect("a volume waits").summary;
+            assert_eq!(summary.contains("any later writes are on n1 only"), spreads, "{summary}");
+            assert_eq!(stale_losses(&map, &stale).concat().contains("idle ones too"), spreads);
+        }
     }
 
     #[test]
