@@ -12,9 +12,10 @@ import type { Domain, DomainLoss, DomainPool, Domains } from "./types.js";
 const total = (domain: Domain, part: keyof Omit<DomainPool, "name">) => domain.pools.reduce((sum, pool) => sum + pool[part], 0);
 const pathOf = ({ name }: Domain) => `/domains/${encodeURIComponent(name)}` as const;
 
-const prediction = ({ keeps_majority, stopped_volumes, vms }: DomainLoss) => (
+const prediction = ({ keeps_majority, stopped_volumes, vms, caveats }: DomainLoss) => (
   <>
     <p>The control plane {keeps_majority ? "keeps its" : "has no"} majority. {stopped_volumes.length ? `These volumes stop: ${stopped_volumes.join(", ")}.` : "All volumes continue."}</p>
+    {caveats?.map(({ code, text, advice }) => <p key={code}><Text of={`The loss may be worse, because ${text}; ${advice}.`} /></p>)}
     <ul>{vms.map(({ vm, to, reason }) => <li key={vm}>{to ? `${vm} restarts on ${hostName(to)}` : <>{vm} stays off: <Text of={reason ?? ""} /></>}</li>)}</ul>
   </>
 );

@@ -108,7 +108,10 @@ fn domain_text(loss: &DomainLoss, names: &HostNames) -> String {
         true => "all continue".into(),
         false => format!("these stop: {}", holdfast_types::text::name_some(&loss.stopped_volumes, 20)),
     };
-    let facts = [("hosts", loss.hosts.join(", ")), ("control", control.into()), ("volumes", volumes)];
+    let mut facts = vec![("hosts", loss.hosts.join(", ")), ("control", control.into()), ("volumes", volumes)];
+    for caveat in &loss.caveats {
+        facts.push(("warning", format!("the loss may be worse, because {}; {}", caveat.text, caveat.advice)));
+    }
 
     let vms = match loss.vms.is_empty() {
         true => "These hosts run no virtual machines.".into(),

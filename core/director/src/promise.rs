@@ -9,7 +9,7 @@ use crate::outage::responding_voters;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::{format, vec, vec::Vec};
-use holdfast_cluster::{ClusterMap, DesiredState, Exposure, Host, UnixSeconds, Vm};
+use holdfast_cluster::{ClusterMap, DesiredState, Exposure, Host, HostState, UnixSeconds, Vm};
 use holdfast_types::text::name_some;
 use holdfast_types::{HostId, VolumeId};
 
@@ -25,6 +25,7 @@ pub enum ObstacleKind {
     HostWithoutDomain,
     Votes,
     BrokenPath,
+    PlannedStop,
     VolumeUnspreadable,
     CopiesMisplaced,
     CopiesMissing,
@@ -79,6 +80,7 @@ pub fn obstacles(
     }
 
     found.extend(missing_tie_breaker(map, &rooms).or_else(|| missing_votes(map, voters)));
+    found.extend(planned_stop(map));
     found.extend(exposed_data(map, exposure));
     found.extend(vms_on_one_copy(map));
     found.extend(vms_without_host(map, clock));
@@ -99,6 +101,34 @@ pub fn broken_path(map: &ClusterMap, broken: &BTreeSet<(HostId, HostId)>) -> Opt
         map.host_name(*b)
     );
     Some(Obstacle::new(ObstacleKind::BrokenPath, text, "repair their path; see `holdfast network check`"))
+}
+
+/// Returns the obstacles that a prediction for the loss of the `failed` hosts leaves out. They may make that loss worse.
+pub fn caveats(map: &ClusterMap, broken: &BTreeSet<(HostId, HostId)>, failed: &[HostId]) -> Vec<Obstacle> {
+    let among_survivors = broken.iter().filter(|(a, b)| !failed.contains(a) && !failed.contains(b));
+    let relayed = broken_path(map, &among_survivors.copied().collect());
+    relayed.into_iter().chain(planned_stop(map)).collect()
+}
+
+/// Returns the obstacle of a host that still responds, but may stop although a domain has just failed.
+///
+/// An update checks the cluster before each order. But it notices a failure only after seconds, and cannot take an order
+/// back. Each of its steps therefore counts.
+fn planned_stop(map: &ClusterMap) -> Option<Obstacle> {
+    if !map.spreads_over_domains || map.is_shut_down() {
+        return None;
+    }
+
+    let may_finish_order = |host: &HostId| map.is_responsive(*host) && map.awaits_idle_report(*host);
+    let updating = map.updating_host().or_else(|| map.members().map(|host| host.id).find(may_finish_order));
+    if let Some(host) = updating {
+        let text = format!("an update may restart {} at any moment", map.host_name(host));
+        return Some(Obstacle::new(ObstacleKind::PlannedStop, text, "wait until the update has ended"));
+    }
+
+    let stopping = map.members().find(|host| host.state == HostState::Stopping)?;
+    let text = format!("{} is stopping", stopping.name);
+    Some(Obstacle::new(ObstacleKind::PlannedStop, text, "start its daemon again when the host is ready"))
 }
 
 /// Returns warnings for a change of domains or rules, in whole sentences. They name the obstacles that the change adds,

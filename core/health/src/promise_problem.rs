@@ -11,6 +11,7 @@ pub(crate) fn broken_promise(facts: &HealthFacts<'_>) -> Option<Problem> {
     let needs_operator = |obstacle: &Obstacle| match obstacle.kind {
         ObstacleKind::SpreadOff
         | ObstacleKind::BrokenPath
+        | ObstacleKind::PlannedStop
         | ObstacleKind::CopiesMissing
         | ObstacleKind::Capacity
         | ObstacleKind::HaDisarmed

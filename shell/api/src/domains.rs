@@ -60,6 +60,8 @@ pub enum DomainObstacleCode {
     StrictRule,
     /// Two hosts reach each other only through a third.
     BrokenPath,
+    /// A host is stopping, or an update may restart one.
+    PlannedStop,
     /// A VM would wait for the confirmation that its host is off.
     NeedsConfirmation,
     /// High availability is disarmed.
@@ -161,6 +163,9 @@ pub struct DomainLoss {
     pub stopped_volumes: Vec<String>,
     /// The virtual machines of these hosts, and where each would restart.
     pub vms: Vec<VmRelocation>,
+    /// The reasons why the loss may be worse than predicted; omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub caveats: Vec<DomainObstacle>,
 }
 
 pub const DOMAINS: Endpoint<(), Empty, Empty, Domains> =

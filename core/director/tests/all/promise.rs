@@ -7,7 +7,7 @@ use crate::common::{
 use holdfast_cluster::*;
 use holdfast_director::fit::{Demand, NoRoom, check_fit};
 use holdfast_director::ha::{predict_domain_loss, predict_failover, reserves_for_domains};
-use holdfast_director::promise::{ObstacleKind, broken_path, obstacles, warnings_for_change};
+use holdfast_director::promise::{ObstacleKind, broken_path, caveats, obstacles, warnings_for_change};
 use holdfast_director::spread_plan::SpreadPlan;
 use holdfast_director::{Leader, waits_for_host};
 use holdfast_liveness::Liveness;
@@ -95,10 +95,12 @@ fn the_promise_follows_from_the_domains_of_hosts_and_copies() {
 fn each_fault_of_a_sound_cluster_is_named() {
     use ObstacleKind::*;
     type Fault = fn(&mut ClusterMap);
-    let cases: [(&str, Fault, &[ObstacleKind]); 13] = [
+    let cases: [(&str, Fault, &[ObstacleKind]); 15] = [
         ("nothing", |_| {}, &[]),
         ("the switch", |map| map.spreads_over_domains = false, &[SpreadOff]),
         ("a voter", |map| host(map, 2).state = HostState::Down, &[Votes]),
+        ("a stop", |map| host(map, 2).state = HostState::Stopping, &[PlannedStop]),
+        ("an update", begin_update, &[PlannedStop]),
         ("a holder", |map| host(map, 3).state = HostState::Down, &[Votes, CopiesMissing]),
         (
             "a disk",
@@ -126,6 +128,12 @@ fn each_fault_of_a_sound_cluster_is_named() {
     }
 }
 
+fn begin_update(map: &mut ClusterMap) {
+    let terms = UpdateTerms { boot_seconds: 1800, ..UpdateTerms::default() }.into();
+    let hosts = map.hosts.keys().copied().collect();
+    must_apply(map, Command::Update(UpdateCommand::Begin { number: 1, hosts, terms, now: CLOCK }));
+}
+
 fn drop_pending(info: &mut SegmentInfo) {
     info.granted.set.truncate(2);
     info.granted.epoch.0 += 1;
@@ -150,6 +158,24 @@ fn a_relayed_path_between_running_hosts_ends_the_promise() {
 
     host(&mut map, 3).state = HostState::Down;
     assert_eq!(broken_path(&map, &broken), None);
+}
+
+#[test]
+fn a_prediction_names_the_relays_and_updates_that_it_leaves_out() {
+    use ObstacleKind::*;
+    let mut map = racks("aabbT", &[1, 3]);
+    let broken = [(HostId(3), HostId(5))].into();
+    let kinds = |map: &ClusterMap, failed: [u16; 2]| {
+        Vec::from_iter(caveats(map, &broken, &failed.map(HostId)).iter().map(|it| it.kind))
+    };
+    assert_eq!(kinds(&map, [1, 2]), [BrokenPath]);
+    assert_eq!(kinds(&map, [3, 4]), []);
+
+    begin_update(&mut map);
+    assert_eq!(kinds(&map, [1, 2]), [BrokenPath, PlannedStop]);
+
+    map.spreads_over_domains = false;
+    assert_eq!(kinds(&map, [1, 2]), []);
 }
 
 #[test]

@@ -43,7 +43,7 @@ pub fn promise(
     Some(DomainPromise { spread, any_may_fail: obstacles.is_empty(), obstacles, exempt })
 }
 
-fn obstacle(Obstacle { kind, text, advice }: Obstacle) -> DomainObstacle {
+pub fn obstacle(Obstacle { kind, text, advice }: Obstacle) -> DomainObstacle {
     let code = match kind {
         ObstacleKind::SpreadOff => DomainObstacleCode::SpreadOff,
         ObstacleKind::TooFewDomains => DomainObstacleCode::TooFewDomains,
@@ -51,6 +51,7 @@ fn obstacle(Obstacle { kind, text, advice }: Obstacle) -> DomainObstacle {
         ObstacleKind::HostWithoutDomain => DomainObstacleCode::HostWithoutDomain,
         ObstacleKind::Votes => DomainObstacleCode::Votes,
         ObstacleKind::BrokenPath => DomainObstacleCode::BrokenPath,
+        ObstacleKind::PlannedStop => DomainObstacleCode::PlannedStop,
         ObstacleKind::VolumeUnspreadable => DomainObstacleCode::VolumeUnspreadable,
         ObstacleKind::CopiesMisplaced => DomainObstacleCode::CopiesMisplaced,
         ObstacleKind::CopiesMissing => DomainObstacleCode::CopiesMissing,

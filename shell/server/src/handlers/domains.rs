@@ -13,7 +13,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, Exposure, HostCommand, SingleCommand};
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::ha::predict_domain_loss;
-use holdfast_director::promise::{MAX_NAMED, hosts_without_domain};
+use holdfast_director::promise::{MAX_NAMED, caveats, hosts_without_domain};
 use holdfast_director::spread_plan::SpreadPlan;
 use holdfast_events::ClusterAction;
 use holdfast_types::HostId;
@@ -66,6 +66,8 @@ impl Context {
         let map = view::observed_map(&self.shared);
         hosts_in(&map, &name)?;
         let loss = predict_domain_loss(&map, &self.shared.control.metrics().voters, &name, unix_seconds());
+        let broken = self.shared.peers.heartbeats().broken_paths();
+
         Ok(DomainLoss {
             hosts: loss.hosts.iter().map(|host| map.host_name(*host)).collect(),
             keeps_majority: loss.keeps_majority,
@@ -75,6 +77,7 @@ impl Context {
                 .filter_map(|id| Some(map.volumes.get(id)?.name.clone()))
                 .collect(),
             vms: loss.vms.into_iter().map(leaving).collect(),
+            caveats: caveats(&map, &broken, &loss.hosts).into_iter().map(view::domains::obstacle).collect(),
         })
     }
 

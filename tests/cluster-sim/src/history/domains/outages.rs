@@ -104,7 +104,7 @@ impl History {
             let odds = match (is_promised, moment.is_copying()) {
                 (true, true) => Some(2),
                 (true, false) if moment.follows_gap => Some(2),
-                (true, false) if is_updating => Some(10),
+                (_, false) if is_updating => Some(10),
                 (false, true) => Some(12),
                 _ => None,
             };
