@@ -12,11 +12,12 @@ import type { Domain, DomainLoss, DomainPool, Domains } from "./types.js";
 const total = (domain: Domain, part: keyof Omit<DomainPool, "name">) => domain.pools.reduce((sum, pool) => sum + pool[part], 0);
 const pathOf = ({ name }: Domain) => `/domains/${encodeURIComponent(name)}` as const;
 
-const prediction = ({ keeps_majority, stopped_volumes, vms, caveats }: DomainLoss) => (
+const prediction = ({ hosts, keeps_majority, stopped_volumes, vms, caveats }: DomainLoss) => (
   <>
+    <p>These hosts are assumed to fail: {hosts.join(", ")}.</p>
     <p>The control plane {keeps_majority ? "keeps its" : "has no"} majority. {stopped_volumes.length ? `These volumes stop: ${stopped_volumes.join(", ")}.` : "All volumes continue."}</p>
     {caveats?.map(({ code, text, advice }) => <p key={code}><Text of={`The loss may be worse, because ${text}; ${advice}.`} /></p>)}
-    <ul>{vms.map(({ vm, to, reason }) => <li key={vm}>{to ? `${vm} restarts on ${hostName(to)}` : <>{vm} stays off: <Text of={reason ?? ""} /></>}</li>)}</ul>
+    <ul>{vms.map(({ vm, to, reason, breaks_rule }) => <li key={vm}>{to ? `${vm} restarts on ${hostName(to)}${breaks_rule ? `, which breaks rule ${breaks_rule}` : ""}` : <>{vm} stays off: <Text of={reason ?? ""} /></>}</li>)}</ul>
   </>
 );
 
@@ -41,7 +42,7 @@ function DomainTable() {
   const answer = useCurrent<Domains>("/domains");
   return (
     <>
-      {!!answer?.plan?.copies && <p>{answer.plan.sentences.join(" ")}</p>}
+      {!!answer?.plan?.copies && !cluster.value?.domains?.any_may_fail && <p>{answer.plan.sentences.join(" ")}</p>}
       <Table rows={answer?.domains ?? []} id={(domain) => domain.name} empty="" sort="domain" texts
         act={(domain) => <ActionButtons of={actions} it={domain} name={domain.name} />}
         columns={[

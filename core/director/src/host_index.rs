@@ -274,6 +274,9 @@ impl<'a> HostIndex<'a> {
 
     /// Explains why [`Self::place`] has passed over a host that the rules allow.
     fn why_not_on(&self, vm: &Vm, host: &HostLoad) -> Obstacle {
+        if self.failed.contains(&host.host) && self.map.is_responsive(host.host) {
+            return Obstacle::Unsupported("it is assumed to fail".into());
+        }
         if !self.is_up(host.host) {
             let fault = self.map.hosts.get(&host.host).and_then(|it| it.service.fault);
             return fault.map_or(Obstacle::HostDown, |fault| Obstacle::Unsupported(format!("{fault}")));

@@ -284,10 +284,15 @@ fn exposed_data(map: &ClusterMap, exposure: &Exposure) -> Vec<Obstacle> {
         format!("{count} {noun} of {}", volume_names(map, counts.keys().copied()))
     };
     if !exposure.misplaced.is_empty() {
+        let mut pools = exposure.misplaced.keys().filter_map(|id| Some(&map.volumes.get(id)?.pool));
+        let advice = match pools.find(|pool| map.is_balancing_paused(pool)) {
+            Some(pool) => format!("their moves are paused; run `holdfast pool rebalance {pool} --resume`"),
+            None => "they move by themselves while all hosts are up; `holdfast domain ls` shows the progress and the space".into(),
+        };
         found.push(Obstacle::new(
             ObstacleKind::CopiesMisplaced,
             format!("copies have yet to move to other domains in {}", segments(&exposure.misplaced)),
-            "they move by themselves while all hosts are up; `holdfast domain ls` shows the progress and the space",
+            advice,
         ));
     }
     if !exposure.incomplete.is_empty() {

@@ -68,6 +68,12 @@ pub fn plan(kind: &Kind, prior: &Value, config: &Value, is_imported: bool) -> Re
         let name = text(&prior["name"]);
         let causes = plan.replacing.join("`, `");
         plan.warnings.push(format!("The new `{causes}` replaces holdfast_{} {name}. {deletion}", kind.name));
+    } else if kind.special == Special::Rule {
+        plan.warnings.push(format!(
+            "This plan deletes rule {} before the cluster checks its successor. If that is refused, the VMs have no rule. \
+             To avoid this, add the new rule under another name, and remove the old one afterwards.",
+            text(&prior["name"])
+        ));
     }
     Ok(plan)
 }

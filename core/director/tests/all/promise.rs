@@ -245,11 +245,13 @@ fn the_reserve_is_kept_per_host_while_only_one_domain_is_up() {
 #[test]
 fn the_advice_fits_the_copies_the_tie_breaker_and_the_bin() {
     type Change = fn(&mut ClusterMap);
+    let pause: Change = |map| map.pools.get_mut("default").unwrap().is_balancing_paused = true;
     let into_bin: Change = |map| {
         let entry = BinEntry { name: "gone".into(), volumes: vec![DEMO.volume], ..BinEntry::default() };
         map.bin.insert(1, entry.into());
     };
-    let cases: [(&str, &[u16], Change, &str); 6] = [
+    let cases: [(&str, &[u16], Change, &str); 7] = [
+        ("aabbT", &[1, 2], pause, "`holdfast pool rebalance default --resume`"),
         ("aabb", &[1, 3], |_| {}, "; add a host at a third site"),
         ("aabb", &[1, 2, 3], |_| {}, "; add a host in a third domain"),
         ("aabbT", &[1, 3], |map| host(map, 5).failure_domain = Some("a".into()), "--failure-domain ''"),
