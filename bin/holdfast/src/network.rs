@@ -125,7 +125,8 @@ impl Set {
         let text = match dry_run {
             true => format!("Network {name} would use {device}. Nothing was changed."),
             false => format!(
-                "Network {name} uses {device}; `holdfast network show {name}` lists the hosts that have it."
+                "Network {name} is set to {device}. `holdfast network show {name}` lists each host as pending until it \
+                 has tried the change."
             ),
         };
         output::done(context.json(), &network, &text)
@@ -157,8 +158,8 @@ impl Network {
                 }
 
                 let row = |network: &networks::Network| {
-                    let hosts = network.hosts.len();
-                    let hosts = format!("{hosts} of {}", hosts + network.missing.len());
+                    let all = network.hosts.len() + network.missing.len();
+                    let hosts = format!("{} of {all}", ready_hosts(network).count());
                     [network.name.clone(), network.device(), hosts, network.vms.len().to_string()]
                 };
                 let empty = "No networks; `holdfast network add NAME --bridge BRIDGE` adds one.";
@@ -183,11 +184,18 @@ impl Network {
     }
 }
 
+/// Returns the hosts that have the network, without those whose report is pending.
+fn ready_hosts(network: &networks::Network) -> impl Iterator<Item = &u16> {
+    network.hosts.iter().filter(|host| !network.pending.contains(host))
+}
+
 fn text(network: &networks::Network, names: &HostNames) -> String {
     let mut rows = vec![("name", network.name.clone()), ("device", network.device())];
     rows.extend(network.uplink.iter().map(|_| ("bridge", network.bridge.clone())));
-    rows.extend(network.hosts.iter().map(|host| ("ready", names.of(*host))));
-    rows.extend(network.missing.iter().map(|m| ("missing", format!("{}: {}", names.of(m.host), m.reason))));
+    rows.extend(ready_hosts(network).map(|host| ("ready", names.of(*host))));
+    rows.extend(network.pending.iter().map(|host| ("pending", names.of(*host))));
+    let missing = network.missing.iter().filter(|m| !network.pending.contains(&m.host));
+    rows.extend(missing.map(|m| ("missing", format!("{}: {}", names.of(m.host), m.reason))));
     rows.extend(network.vms.iter().map(|vm| ("vm", vm.clone())));
     rows.push(("added", output::time(network.created_ms)));
     output::fields(10, &rows)

@@ -30,6 +30,10 @@ pub struct Network {
     pub hosts: Vec<u16>,
     /// Hosts that lack the bridge.
     pub missing: Vec<MissingBridge>,
+    /// Responsive hosts that have not yet reported on the present settings. Their entries in `hosts` and `missing`
+    /// are older than the last change.
+    #[serde(default)]
+    pub pending: Vec<u16>,
     /// The virtual machines attached to the network.
     pub vms: Vec<String>,
     /// Time when the network was added.

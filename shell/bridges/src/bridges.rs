@@ -23,6 +23,8 @@ pub struct HostNetwork {
     /// The device to create the bridge on. `None` means that the host's own configuration provides the bridge.
     pub uplink: Option<String>,
     pub vlans: Vlans,
+    /// A number that orders the changes of all networks' settings.
+    pub last_change: u64,
 }
 
 /// The availability of the networks on this host.
@@ -33,6 +35,8 @@ pub struct BridgeStatus {
     /// A human-readable reason for each other network, by its ID.
     pub missing: BTreeMap<u64, String>,
     pub switch_fault: Option<SwitchFault>,
+    /// The highest [`HostNetwork::last_change`] of the networks that were examined.
+    pub last_change: u64,
 }
 
 /// A report that Open vSwitch hangs or does not run, although a network needs it.
@@ -142,10 +146,11 @@ impl Bridges {
     ///
     /// Devices created here get `owner` as their alias. No other bridge or VLAN device is ever deleted.
     pub async fn reconcile(&self, owner: &str, needed: &[HostNetwork]) -> bool {
-        let status = self.try_reconcile(owner, needed).await.unwrap_or_else(|error| {
+        let mut status = self.try_reconcile(owner, needed).await.unwrap_or_else(|error| {
             let missing = needed.iter().map(|network| (network.id, error.to_string())).collect();
             BridgeStatus { missing, ..BridgeStatus::default() }
         });
+        status.last_change = needed.iter().map(|network| network.last_change).max().unwrap_or_default();
         self.status.send_replace(Some(status.clone())) != Some(status)
     }
 
@@ -207,7 +212,7 @@ impl State {
     ) -> io::Result<(Vec<links::Link>, BTreeMap<u64, String>)> {
         let mut links = links::all().await?;
         self.filters.restore(tables, &links).await;
-        if let Err(error) = uplinks::remove_obsolete(&links, &mut self.filters, owner, needed).await {
+        if let Err(error) = uplinks::remove_obsolete(&mut links, &mut self.filters, owner, needed).await {
             tracing::warn!(%error, "cannot delete the bridge of a former network");
         }
         let mut missing = BTreeMap::new();

@@ -42,18 +42,24 @@ pub(crate) async fn provide(
     why.map_or(Ok(()), |why| Err(io::Error::other(why)))
 }
 
-/// Deletes the devices with the alias `owner` that no network needs.
+/// Deletes the devices with the alias `owner` that no network needs, and updates `links`. A deleted device must not
+/// seem to hold an uplink or a VLAN, or the first report on a changed network would be a false alarm.
 pub(crate) async fn remove_obsolete(
-    links: &[Link],
+    links: &mut Vec<Link>,
     filters: &mut Filters,
     owner: &str,
     needed: &[HostNetwork],
 ) -> io::Result<()> {
     let is_needed =
         |link: &Link| needed.iter().any(|n| n.bridge == link.name || vlan_device(&n.bridge) == link.name);
-    for link in links.iter().filter(|link| link.alias == owner && !is_needed(link)) {
+    let obsolete = Vec::from_iter(links.iter().filter(|link| link.alias == owner && !is_needed(link)));
+    for link in &obsolete {
         links::delete(&link.name).await?;
         filters.remove(&link.name).await;
+    }
+
+    if !obsolete.is_empty() {
+        *links = links::all().await?;
     }
     Ok(())
 }
@@ -205,7 +211,13 @@ mod tests {
         plan(
             links,
             OWNER,
-            &HostNetwork { id: 1, bridge: "hfb-1f".into(), uplink: Some(uplink.into()), vlans },
+            &HostNetwork {
+                id: 1,
+                bridge: "hfb-1f".into(),
+                uplink: Some(uplink.into()),
+                vlans,
+                last_change: 0,
+            },
             uplink,
         )
     }

@@ -148,8 +148,13 @@ impl Host {
     fn offer(&mut self, bridge: &str, uplink: Option<&str>, vlans: Vlans) -> Option<String> {
         self.port.bridge = bridge.into();
         self.port.vlans = vlans.clone();
-        self.networks =
-            vec![HostNetwork { id: 1, bridge: bridge.into(), uplink: uplink.map(Into::into), vlans }];
+        self.networks = vec![HostNetwork {
+            id: 1,
+            bridge: bridge.into(),
+            uplink: uplink.map(Into::into),
+            vlans,
+            last_change: 0,
+        }];
         self.reconcile().missing.remove(&1)
     }
 
@@ -298,6 +303,12 @@ fn a_created_bridge_passes_only_permitted_frames_and_none_to_the_host() {
             host.check_frames();
             host.check_host_is_unreachable();
         }
+
+        assert_eq!(
+            host.offer("hfb-2", Some("wire"), Vlans::Untagged),
+            None,
+            "the former bridge is no obstacle"
+        );
 
         shell("ip link add br0 type bridge");
         assert!(host.offer("br0", None, Vlans::Access(20)).unwrap().contains("is not VLAN-aware"));

@@ -78,6 +78,9 @@ pub enum HostCommand {
 impl HostCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
+            Self::SetCapabilities { facts, .. } if facts.last_network_change != 0 => {
+                Handling::idempotent(Format::V0_2)
+            }
             Self::Add(..)
             | Self::Join { .. }
             | Self::Started { .. }

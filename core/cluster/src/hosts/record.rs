@@ -139,6 +139,8 @@ pub struct HostCapabilities {
     pub addresses: Vec<String>,
     /// True if the TPM emulator is installed.
     pub tpm: bool,
+    /// The highest [`crate::Network::last_change`] that `networks` and `network_errors` take into account.
+    pub last_network_change: u64,
 }
 
 impl ClusterMap {

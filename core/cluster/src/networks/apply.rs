@@ -51,6 +51,7 @@ pub(crate) fn change(map: &mut ClusterMap, name: String, change: &NetworkChange)
         return Err(CommandError::VmMigrates { name: vm.name.clone() });
     }
 
+    new.last_change = map.version + 1;
     map.networks.insert(name, new.into());
     Ok((SingleResult::Done, Changed::Yes))
 }

@@ -21,6 +21,7 @@ pub enum NetworkCommand {
 impl NetworkCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
+            Self::Create(new) if new.last_change != 0 => Handling::once(Format::V0_2),
             Self::Create(..) | Self::Delete { .. } => Handling::once(Format::FIRST),
             Self::Change { .. } => Handling::idempotent(Format::V0_2),
         }

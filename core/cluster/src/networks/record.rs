@@ -1,8 +1,9 @@
 //! VM networks. A network is a bridge on each host, either pre-existing or created by Holdfast.
 
-use crate::{HostCapabilities, UnixSeconds};
+use crate::{ClusterMap, HostCapabilities, UnixSeconds};
 use alloc::{format, string::String};
 use holdfast_settings::{CREATED_BRIDGE_PREFIX, Vlans};
+use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of a network device name: the kernel's IFNAMSIZ without the terminating NUL.
@@ -23,6 +24,8 @@ pub struct Network {
     pub uplink: Option<String>,
     pub vlans: Vlans,
     pub created: UnixSeconds,
+    /// The map version of the last change of the settings, or 0 if there was none.
+    pub last_change: u64,
 }
 
 /// A change of a network. Fields that are `None` stay as they are.
@@ -43,7 +46,21 @@ pub enum NetworkDevice {
     Uplink(String),
 }
 
+impl ClusterMap {
+    /// Returns the responsive hosts that have not yet reported on the present settings of a network. Their earlier
+    /// report stays in force, so that a change holds up neither placement nor failover.
+    pub fn hosts_yet_to_report(&self, network: &Network) -> impl Iterator<Item = HostId> {
+        let behind = self.all_capabilities().filter(|(_, host)| !host.has_reported_on(network));
+        behind.map(|(id, _)| *id).filter(|id| self.is_responsive(*id))
+    }
+}
+
 impl HostCapabilities {
+    fn has_reported_on(&self, network: &Network) -> bool {
+        let knows_it = self.networks.contains(&network.id) || self.network_errors.contains_key(&network.id);
+        knows_it && self.last_network_change >= network.last_change
+    }
+
     /// Returns a message that explains why the host lacks this network, or `None` if guests can connect to it.
     pub fn lacks_network(&self, network: &Network) -> Option<String> {
         if self.networks.contains(&network.id) {

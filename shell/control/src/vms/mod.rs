@@ -395,9 +395,14 @@ fn host_capabilities(
     addresses: Vec<String>,
     map: &ClusterMap,
 ) -> Facts {
-    let BridgeStatus { networks, missing, .. } = vms.bridges.status().unwrap_or_else(|| {
+    let BridgeStatus { networks, missing, last_change, .. } = vms.bridges.status().unwrap_or_else(|| {
         let known = map.capabilities(shared.host).map(|known| Facts::clone(known)).unwrap_or_default();
-        BridgeStatus { networks: known.networks, missing: known.network_errors, switch_fault: None }
+        BridgeStatus {
+            networks: known.networks,
+            missing: known.network_errors,
+            switch_fault: None,
+            last_change: known.last_network_change,
+        }
     });
 
     let CpuSupport { vendor, models, flags } = host.cpu.clone();
@@ -419,6 +424,7 @@ fn host_capabilities(
         uefi: host.uefi,
         tpm: host.tpm,
         addresses,
+        last_network_change: last_change,
     }
 }
 

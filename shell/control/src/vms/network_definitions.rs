@@ -53,7 +53,7 @@ fn needs_one_device() -> ApiError {
 
 /// Returns the request that would add a network again.
 pub(crate) fn definition(network: &Network) -> AddNetwork {
-    let Network { name, bridge, uplink, vlans, id: _, created: _ } = network;
+    let Network { name, bridge, uplink, vlans, id: _, created: _, last_change: _ } = network;
     let (vlan, trunk) = match vlans {
         Vlans::Untagged => (None, None),
         Vlans::Access(id) => (Some(*id), None),

@@ -39,8 +39,8 @@ pub async fn maintain_bridges(shared: Arc<Shared>, vms: Arc<LocalVms>) -> anyhow
 }
 
 fn host_network(network: &holdfast_cluster::Network) -> HostNetwork {
-    let holdfast_cluster::Network { id, bridge, uplink, vlans, .. } = network.clone();
-    HostNetwork { id, bridge, uplink, vlans }
+    let holdfast_cluster::Network { id, bridge, uplink, vlans, last_change, .. } = network.clone();
+    HostNetwork { id, bridge, uplink, vlans, last_change }
 }
 
 fn log_drops(shared: &Shared, vms: &LocalVms, mut before: LoggedDrops) -> LoggedDrops {

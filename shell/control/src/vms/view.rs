@@ -434,6 +434,7 @@ fn network(map: &ClusterMap, network: &holdfast_cluster::Network, vms: Vec<Strin
         trunk: if let Vlans::Trunk(set) = &network.vlans { Some(set.to_string()) } else { None },
         hosts: hosts().filter(|(_, missing)| missing.is_none()).map(|(host_id, _)| host_id).collect(),
         missing: missing.collect(),
+        pending: map.hosts_yet_to_report(network).map(|host| host.0).collect(),
         vms,
         created_ms: network.created.as_millis(),
     }

@@ -133,6 +133,43 @@ fn a_change_of_an_interface_keeps_its_other_settings() {
 }
 
 #[test]
+fn a_host_is_pending_until_it_reports_on_the_present_settings_and_keeps_the_network_meanwhile() {
+    let mut map = cluster(2);
+    let report = |map: &mut ClusterMap, host, networks: &[u64], last_network_change| {
+        let facts = HostCapabilities { networks: networks.into(), last_network_change, ..Default::default() };
+        ok(map, Command::Host(HostCommand::SetCapabilities { host: HostId(host), facts: facts.into() }));
+    };
+    let set_bridge = |map: &mut ClusterMap, bridge: &str| {
+        let change =
+            NetworkChange { device: Some(NetworkDevice::Bridge(bridge.into())), ..Default::default() };
+        ok(map, Command::Network(NetworkCommand::Change { name: "lan".into(), change: change.into() }));
+        map.networks["lan"].last_change
+    };
+    let pending = |map: &ClusterMap, name: &str| {
+        Vec::from_iter(map.hosts_yet_to_report(&map.networks[name]).map(|it| it.0))
+    };
+
+    ok(&mut map, add("lan", "br0", None));
+    ok(&mut map, add("dmz", "br9", None));
+    let both = [map.networks["lan"].id, map.networks["dmz"].id];
+    report(&mut map, 1, &both, 0);
+    report(&mut map, 2, &[], 0);
+    assert_eq!(pending(&map, "lan"), [2]);
+    report(&mut map, 2, &both, 0);
+    set_bridge(&mut map, "br0");
+    assert!(pending(&map, "lan").is_empty(), "nothing has changed");
+
+    let first = set_bridge(&mut map, "br1");
+    assert_eq!((pending(&map, "lan"), pending(&map, "dmz")), (vec![1, 2], vec![]));
+    assert_eq!(map.capabilities(HostId(1)).unwrap().lacks_network(&map.networks["lan"]), None);
+
+    let second = set_bridge(&mut map, "br0");
+    report(&mut map, 1, &both, second);
+    report(&mut map, 2, &both, first);
+    assert_eq!(pending(&map, "lan"), [2], "a late report on the first change does not count");
+}
+
+#[test]
 fn a_changed_network_keeps_its_identity_but_never_gives_its_bridge_another_device() {
     let mut map = cluster(1);
     ok(&mut map, add_trunk("edge", "10"));
