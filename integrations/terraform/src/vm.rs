@@ -17,7 +17,7 @@ const START_ORDER: [&str; 4] = ["after", "wait_seconds", "ready", "ready_delay_s
 const CHANGED: &str = "(changed outside Terraform)";
 /// Time that an apply waits for a VM to run. A VM that still waits then causes only a warning.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 // ---- decisions ---------------------------------------------------------------------------------------------
 

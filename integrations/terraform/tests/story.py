@@ -498,6 +498,12 @@ def the_manuals_site_applies():
     output = site.says("the change was undone", "apply", "-auto-approve", status=1)
     assert "under its running guests: web01." in output, output
     same(get("networks/lan")["bridge"], "br0")
+    run("ip", "link", "add", "br00", "up", "type", "bridge")
+    site.apply("1 changed")
+    lan, host = get("networks/lan"), get("vms/web01")["host"]
+    assert host in lan["hosts"] and host not in lan["pending"], lan
+    site.file.write_text(good)
+    site.apply("1 changed")
     site.file.write_text(good.replace('["web", "front"]', '["front"]'))
     site.says("No other policy covers", "plan")
     site.file.write_text(good)
