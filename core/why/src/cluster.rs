@@ -3,7 +3,7 @@
 //! Outages, events and problems all become faults with a problem code. The table of codes says which fault follows from
 //! which. The remaining faults are ranked without the flight recorders, because the leading fault selects their data.
 
-mod domain;
+pub(crate) mod domain;
 mod network;
 
 use crate::alarms::KnownProblem;

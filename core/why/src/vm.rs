@@ -1,9 +1,10 @@
 //! Explains why a VM was restarted, exited or migrated, and why it is pending.
 
 use crate::answer::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, format_utc};
+use crate::cluster::domain;
 use crate::facts::{AccountFacts, HostRecords, Record, VmNow, VolumeNow};
-use crate::fate::{Cause, Fate, explain_last_boot, fate, find_oom_kill, was_running};
-use crate::volume;
+use crate::fate::{Cause, Fate, SKEW_TOLERANCE_MS, explain_last_boot, fate, find_oom_kill, was_running};
+use crate::{outages, volume};
 use alloc::{format, string::String, vec, vec::Vec};
 use holdfast_events::{Clue, Exit, HostEvent, PowerRequest, VmEvent};
 
@@ -50,6 +51,8 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
         None => Explanation::nothing(&format!("virtual machine {name}")),
     };
 
+    account.headline.extend(lost_domain(facts, vm).map(|sentence| format!(" {sentence}")));
+
     if let Some((event, seconds, unready)) = last(facts, vm).and_then(|start| wait_before(facts, name, start))
     {
         account.headline += &match unready {
@@ -72,6 +75,52 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
         account.causes.push(Claim::new(now, evidence));
     }
     account
+}
+
+/// Describes the failure domain whose loss keeps the VM down, or has caused its last incident.
+fn lost_domain(facts: &AccountFacts, vm: &VmNow) -> Option<String> {
+    let incident = last(facts, vm)?;
+    let latest_run = |until_ms: u64| {
+        let host_of = |event: &Record| match event.of_vm(&vm.name)? {
+            VmEvent::Started { host, .. } | VmEvent::Migrated { to: host, .. } => Some(host.0),
+            _ => None,
+        };
+        let start = facts.before(until_ms, u64::MAX, |event| host_of(event).is_some())?;
+        Some((host_of(start)?, start.at_ms))
+    };
+
+    // Only the host's last failure counts, because the VM has outlived the earlier ones.
+    let outages = outages::find(facts);
+    let failures = outages::failures(&outages);
+    let describe = |host: u16, since_ms: u64, until_ms: u64| {
+        let is_its =
+            |it: &&outages::Outage| it.host == host && (since_ms..until_ms).contains(&it.event.at_ms);
+        let failure = failures.iter().rfind(is_its)?;
+        let during = failure.event.at_ms..failure.ended_ms.unwrap_or(u64::MAX).min(until_ms);
+        domain::describe_outage(facts, &outages, host, during)
+    };
+
+    let present = latest_run(incident.at_ms).filter(|(host, _)| !vm.is_settled && !facts.answers(*host));
+    present.and_then(|(host, since_ms)| describe(host, since_ms, u64::MAX)).or_else(|| {
+        let (host, at_ms) = failed_host(facts, &vm.name, incident)?;
+        let since_ms = latest_run(at_ms.saturating_sub(1)).map_or(0, |(_, since_ms)| since_ms);
+        describe(host, since_ms, at_ms + SKEW_TOLERANCE_MS)
+    })
+}
+
+/// Returns the host whose failure may have caused `event`, and the time at which the VM was affected.
+fn failed_host(facts: &AccountFacts, name: &str, event: &Record) -> Option<(u16, u64)> {
+    match *event.of_vm(name)? {
+        VmEvent::Started { failed_host: Some(host), .. } => Some((host.0, event.at_ms)),
+        VmEvent::Started { failed_host: None, .. } => {
+            let is_end = |event: &Record| matches!(event.of_vm(name), Some(VmEvent::Ended { .. }));
+            failed_host(facts, name, facts.before(event.at_ms, RESTART_WINDOW_MS, is_end)?)
+        }
+        VmEvent::Paused
+        | VmEvent::Ended { exit: Exit::Lost, .. }
+        | VmEvent::Ended { exit: Exit::Crashed, pid: None, .. } => Some((event.host, event.at_ms)),
+        _ => None,
+    }
 }
 
 /// Returns the event about the VM's wait in the start order before `start`. Also returns the seconds waited and the

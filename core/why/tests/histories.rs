@@ -504,6 +504,53 @@ fn a_lost_domain_is_named_first_and_the_link_is_blamed_only_if_the_tie_breaker_h
 }
 
 #[test]
+fn the_account_of_a_vm_names_the_domain_whose_loss_has_hit_it() {
+    let of_web = |event| Clue::Vm { name: "web".into(), event };
+    let start = |host, failed: Option<u16>| {
+        of_web(VmEvent::Started { host: HostId(host), failed_host: failed.map(HostId) })
+    };
+    let running = || two_rooms().log(1, 10, start(3, None));
+    let lose = |history: History, hosts: &[u16], since, until| {
+        hosts.iter().fold(history, |it, host| it.unheard(*host, &[1, 2, 5], since, until))
+    };
+    let dark = || lose(running(), &[3, 4], 100, None).silent(3).silent(4);
+    let returned = || lose(running(), &[3, 4], 100, Some(200)).log(3, 200, START).log(4, 200, START);
+    let taken_over = |history: History, second| history.log(1, second, start(1, Some(3)));
+    let with_domains = |mut history: History, names: [Option<&str>; 2]| {
+        (2..)
+            .zip(names)
+            .for_each(|(at, name): (usize, _)| history.0.hosts[at].domain = name.map(String::from));
+        history
+    };
+
+    let down = Some("Failure domain b (kvm3, kvm4) has been unreachable since 01:40.");
+    let over = Some("Failure domain b (kvm3, kvm4) was unreachable from 01:40 until 03:20.");
+    for (history, is_settled, words) in [
+        (taken_over(dark(), 130), true, down),
+        (dark(), false, down),
+        (taken_over(returned(), 130), true, over),
+        (
+            with_domains(taken_over(dark(), 130), [Some("b"), Some("c")]),
+            true,
+            Some("Failure domain b (kvm3) has"),
+        ),
+        (with_domains(taken_over(dark(), 130), [None, None]), true, None),
+        (taken_over(lose(returned(), &[3], 400, None), 430).silent(3), true, None),
+        (returned(), true, None),
+    ] {
+        let vm = VmNow {
+            name: "web".into(),
+            state: "pending".into(),
+            is_settled,
+            reason: None,
+            volumes: Vec::new(),
+        };
+        let headline = history.says(Object::Vm(vm), None, words.unwrap_or("web")).headline;
+        assert_eq!(headline.contains("Failure domain"), words.is_some(), "{headline}");
+    }
+}
+
+#[test]
 fn only_voters_count_for_the_majority() {
     for (away, has_majority) in [([3, 4], true), ([2, 3], false)] {
         let mut history = two_rooms();

@@ -9,6 +9,7 @@ use crate::fate::SKEW_TOLERANCE_MS;
 use crate::outages::{self, Outage};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
+use core::ops::Range;
 use holdfast_alarm::{Code, Subject};
 use holdfast_events::Liveness;
 use holdfast_types::HostId;
@@ -38,10 +39,22 @@ pub(super) fn introduce(
     }
 }
 
-/// Describes the time in which all hosts of the failed host's domain were away together.
+/// Describes the domain of a host that is down. The account of the host says enough about a domain without other hosts.
 fn silent_domain(facts: &AccountFacts, outages: &[Outage], fault: &Fault) -> Option<String> {
-    let failed = fault.hosts.first().filter(|_| fault.code == Code::HostDown)?;
-    let name = facts.host(*failed)?.domain.as_ref()?;
+    let failed = *fault.hosts.first().filter(|_| fault.code == Code::HostDown)?;
+    let domain = &facts.host(failed)?.domain;
+    let has_neighbour = facts.hosts.iter().any(|host| host.host != failed && host.domain == *domain);
+    describe_outage(facts, outages, failed, fault.since_ms..fault.end_ms()).filter(|_| has_neighbour)
+}
+
+/// Describes the time in which all hosts of the `failed` host's domain were away together, if it began `during` that time.
+pub(crate) fn describe_outage(
+    facts: &AccountFacts,
+    outages: &[Outage],
+    failed: u16,
+    during: Range<u64>,
+) -> Option<String> {
+    let name = facts.host(failed)?.domain.as_ref()?;
     let hosts = Vec::from_iter(facts.hosts.iter().filter(|host| host.domain.as_ref() == Some(name)));
 
     // The domain is down from the start of an outage that finds all its other hosts away.
@@ -53,7 +66,7 @@ fn silent_domain(facts: &AccountFacts, outages: &[Outage], fault: &Fault) -> Opt
         hosts.iter().map(of).collect()
     };
     let starts = failures.iter().filter(|it| hosts.iter().any(|host| host.host == it.host));
-    let starts = starts.map(|it| it.event.at_ms).filter(|at| (fault.since_ms..fault.end_ms()).contains(at));
+    let starts = starts.map(|it| it.event.at_ms).filter(|at| during.contains(at));
     let (since_ms, away) = starts.filter_map(|at| Some((at, away_at(at)?))).max_by_key(|(at, _)| *at)?;
 
     let since = format_utc(since_ms);
@@ -62,7 +75,7 @@ fn silent_domain(facts: &AccountFacts, outages: &[Outage], fault: &Fault) -> Opt
         None => format!("has been unreachable since {since}"),
     };
     let names = listed(hosts.iter().map(|host| host.name.clone()));
-    (hosts.len() > 1).then(|| format!("Failure domain {name} ({names}) {time}."))
+    Some(format!("Failure domain {name} ({names}) {time}."))
 }
 
 /// Describes a fault in which no host of one room reached the other room, while the tie-breaker heard both.
