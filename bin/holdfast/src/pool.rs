@@ -8,7 +8,7 @@ use clap::{ArgGroup, Subcommand};
 use holdfast_api::cluster::ObjectType;
 use holdfast_api::pools::{self, CREATE_POOL, CreatePool, DELETE_POOL, POOLS, SET_RECLAIM, SetReclaim};
 use holdfast_api::rebalancing::{
-    CopyMove, DiskFill, REBALANCING, Rebalancing, SET_REBALANCING, SetRebalancing,
+    BalanceState, CopyMove, DiskFill, REBALANCING, Rebalancing, SET_REBALANCING, SetRebalancing,
 };
 use holdfast_api::size::show;
 
@@ -192,6 +192,10 @@ fn plan_text(plan: &Rebalancing, names: &HostNames) -> String {
     };
 
     let moves = match plan.moves.is_empty() {
+        // The plan does not list the moves to other failure domains before they start.
+        true if matches!(plan.state, BalanceState::Rebalancing | BalanceState::Waiting) => {
+            "No copy would move to an emptier disk.".to_owned()
+        }
         true => "No copy would move.".to_owned(),
         false => {
             let head = ["VOLUME", "SEGMENT", "FROM", "TO", "AT MOST", "STATE", "WHY"];

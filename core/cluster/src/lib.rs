@@ -109,7 +109,7 @@ pub use placement::record::*;
 pub use pools::balance::{MoveObstacle, plan_balance, start_balancing};
 pub use pools::command::*;
 pub use pools::record::*;
-pub use pools::spreading::start_spreading;
+pub use pools::spreading::{Spreading, start_spreading};
 pub use recover::recover;
 pub use reservations::apply::ChangeVerdict;
 pub use reservations::command::{Requester, ReservationCommand};

@@ -4,7 +4,9 @@
 use crate::fit::NoRoom;
 use crate::{HostIndex, needed_mib, usable_mib};
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
-use holdfast_cluster::{ClusterMap, DEFAULT_POOL, DiskBus, DiskContent, Interface, NewDisk, NewVm, Vm};
+use holdfast_cluster::{
+    ClusterMap, DEFAULT_COPIES, DEFAULT_POOL, DiskBus, DiskContent, Interface, NewDisk, NewVm, Vm,
+};
 use holdfast_types::{DiskRole, Growing, HostId};
 use holdfast_vm::{Seed, SeedAddress, SeedError, SeedInterface, SeedUser, UserDataKind, uuid_text};
 
@@ -126,11 +128,25 @@ pub fn pool_and_copies(
             if its_pool != DEFAULT_POOL && pool.as_ref().is_none_or(|pool| *pool == its_pool) =>
         {
             // A backup from a larger cluster may have more copies than a pair or two rooms can hold.
-            let most = if map.has_two_sides() { map.default_copies() } else { its_copies };
+            let most =
+                if map.has_two_sides() { map.default_copies() } else { map.fitting_copies(its_copies) };
             (its_pool, copies.unwrap_or(its_copies.min(most)))
         }
         _ => (pool.unwrap_or_else(|| DEFAULT_POOL.into()), copies.unwrap_or_else(|| map.default_copies())),
     }
+}
+
+/// Returns a warning if a new VM has fewer copies than usual, because too few hosts remain in the failure domains.
+pub fn reduced_copies_warning(map: &ClusterMap, name: &str) -> Option<String> {
+    let first = map.vm_named(name)?.spec.own_volumes().next()?;
+    let copies = map.volumes.get(&first)?.copies;
+    let is_reduced = copies < DEFAULT_COPIES && copies == map.fitting_copies(DEFAULT_COPIES);
+    (is_reduced && !map.has_two_sides()).then(|| {
+        format!(
+            "The disks of {name} get {copies} copies, because too few hosts remain for {DEFAULT_COPIES}. After you \
+             have added a host, run `holdfast vm set {name} --copies {DEFAULT_COPIES}`."
+        )
+    })
 }
 
 /// Completes `new` with its volumes: names them, orders them, chooses their host, and writes `first_boot` to the seed disk.

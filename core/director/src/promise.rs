@@ -191,7 +191,10 @@ pub fn volume_names(map: &ClusterMap, volumes: impl IntoIterator<Item = VolumeId
     let entries = bin_entries(map);
     let (binned, others): (Vec<_>, Vec<_>) = volumes.into_iter().partition(|id| entries.contains_key(id));
     let binned = BTreeSet::from_iter(binned.iter().map(|id| format!("{} (in the bin)", entries[id])));
-    let others = others.iter().filter_map(|id| Some(map.volumes.get(id)?.name.clone()));
+    let others = others.iter().filter_map(|id| map.volumes.get(id)).map(|volume| match &volume.former_name {
+        Some(name) => format!("{name} (deleted, but it has clones)"),
+        None => volume.name.clone(),
+    });
     name_some(others.chain(binned), MAX_NAMED)
 }
 
@@ -216,6 +219,18 @@ pub(crate) fn unspreadable_advice(map: &ClusterMap, volumes: &[VolumeId]) -> Str
     let entries = bin_entries(map);
     if volumes.iter().any(|id| entries.contains_key(id)) {
         advice += "; what is in the bin needs `holdfast bin restore` before its copies can change, or `holdfast bin rm`";
+    }
+
+    let outside_bin = volumes.iter().filter(|id| !entries.contains_key(id));
+    let deleted = outside_bin.filter_map(|id| map.volumes.get(id)).find(|volume| volume.is_hidden());
+    if let Some(name) = deleted.map(|volume| &volume.name) {
+        advice += &match map.has_two_rooms() {
+            true => format!(
+                "; a deleted origin follows its clones, and if these have two copies already, run \
+                 `holdfast volume set {name} --copies 2`"
+            ),
+            false => format!("; `holdfast volume set {name} --copies` changes a deleted origin"),
+        };
     }
     advice
 }

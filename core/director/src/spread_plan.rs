@@ -74,16 +74,10 @@ impl SpreadPlan {
 
         // Volumes with more copies have less choice, so they must also fit when the others are left out.
         let shortage_from = |fewest: &usize| {
-            let kinds = || data.range(fewest..);
-            let mut bytes: u64 = kinds().map(|(copies, bytes)| *copies as u64 * bytes).sum();
-            let mut domains = Vec::new();
-            for (domain, (hosts, room)) in &rooms {
-                let most: u64 = kinds()
-                    .map(|(copies, bytes)| spread.limit(*copies).min(hosts.len()) as u64 * bytes)
-                    .sum();
-                bytes = bytes.saturating_sub(most.min(*room));
-                domains.extend((*room < most).then(|| String::from(*domain)));
-            }
+            let kinds = Vec::from_iter(data.range(fewest..).map(|(copies, bytes)| (*copies, *bytes)));
+            let rooms = rooms.iter().map(|(domain, (hosts, room))| (*domain, hosts.len(), *room));
+            let (bytes, full) = spread.shortage(&kinds, rooms);
+            let domains = Vec::from_iter(full.into_iter().map(String::from));
             (bytes > 0 && !domains.is_empty()).then(|| Shortage { pool: pool.into(), domains, bytes })
         };
         self.shortages.extend(data.keys().filter_map(shortage_from).max_by_key(|shortage| shortage.bytes));
@@ -91,14 +85,15 @@ impl SpreadPlan {
 
     /// Describes the plan in whole sentences.
     pub fn sentences(&self, map: &ClusterMap) -> Vec<String> {
+        let size = if self.bytes == 0 { String::new() } else { format!(" with about {}", Size(self.bytes)) };
         let mut sentences = vec![match self.copies {
             0 => "No copy has to move.".into(),
-            1 => format!("1 copy with about {} has to move to another domain.", Size(self.bytes)),
-            copies => {
-                format!("{copies} copies with about {} have to move to other domains.", Size(self.bytes))
-            }
+            1 => format!("1 copy{size} has to move to another domain."),
+            copies => format!("{copies} copies{size} have to move to other domains."),
         }];
-        if self.copies > 0 && self.shortages.is_empty() {
+        if self.copies > 0 && self.bytes == 0 {
+            sentences.push("No size is reported yet, because the data is new or very small.".into());
+        } else if self.copies > 0 && self.shortages.is_empty() {
             sentences.push("Each domain has the space.".into());
         }
         sentences.extend(self.shortages.iter().map(|Shortage { pool, domains, bytes }| {

@@ -114,22 +114,38 @@ impl Spread {
             return bytes.into_iter().map(|(_, bytes)| bytes).fold(0, u64::saturating_add);
         }
 
-        let mut sums = vec![0_u128; self.sizes.len()];
+        let mut sums = vec![0_u64; self.sizes.len()];
         for (domain, bytes) in bytes.into_iter().filter_map(|(host, bytes)| Some((self.domain(host)?, bytes)))
         {
-            sums[domain] += u128::from(bytes);
+            sums[domain] = sums[domain].saturating_add(bytes);
         }
-        let fits = |data: u128| {
-            let held =
-                sums.iter().zip(self.places_by_domain(copies)).map(|(sum, n)| (data * n as u128).min(*sum));
-            held.sum::<u128>() >= data * copies as u128
-        };
+        let rooms = || self.sizes.iter().zip(&sums).map(|(hosts, room)| ((), *hosts, *room));
+        let fits = |data: u64| self.shortage(&[(copies, data)], rooms()).0 == 0;
 
         // Find the most data that fits, bit by bit.
-        let with_bit =
-            |data: u128, bit: u32| if fits(data | 1_u128 << bit) { data | 1_u128 << bit } else { data };
-        let data = (0..u64::BITS).rev().fold(0, with_bit);
-        u64::try_from(data * copies as u128).unwrap_or(u64::MAX)
+        let with_bit = |data: u64, bit: u32| if fits(data | 1 << bit) { data | 1 << bit } else { data };
+        (0..u64::BITS).rev().fold(0, with_bit).saturating_mul(copies as u64)
+    }
+
+    /// Returns the bytes of copies that find no room, and the domains in which further room would help.
+    ///
+    /// `data` has pairs of a number of copies and the bytes of one copy. `rooms` has each domain with the number of its
+    /// hosts and its room in bytes.
+    pub fn shortage<D>(
+        &self,
+        data: &[(usize, u64)],
+        rooms: impl Iterator<Item = (D, usize, u64)>,
+    ) -> (u64, Vec<D>) {
+        let mut left: u128 = data.iter().map(|(copies, bytes)| *copies as u128 * u128::from(*bytes)).sum();
+        let mut full = Vec::new();
+        for (domain, hosts, room) in rooms {
+            let share =
+                |(copies, bytes): &(usize, u64)| self.limit(*copies).min(hosts) as u128 * u128::from(*bytes);
+            let most: u128 = data.iter().map(share).sum();
+            left = left.saturating_sub(most.min(room.into()));
+            full.extend((u128::from(room) < most).then_some(domain));
+        }
+        (u64::try_from(left).unwrap_or(u64::MAX), full)
     }
 
     /// Returns a quick test for whether [`Self::misplaced`] exceeds zero. The test takes distinct hosts.

@@ -84,7 +84,19 @@ fn one_room_wins_when_the_link_breaks_and_the_other_takes_over_when_it_burns() {
         cluster.wait_vm_runs("web", None);
         cluster.add_host("1G", None);
         cluster.add_host("1G", None);
+        cluster.run(1, "volume create base --size 16M --copies 3");
+        cluster.run(1, "volume snapshot create base old");
+        cluster.run(1, "volume clone base@old kept");
+        cluster.run(1, "volume clone base@old binned");
+        cluster.run(1, "volume rm binned --yes");
+        cluster.run(1, "volume rm base --yes");
+        cluster.run(1, "bin rm base --yes");
         spread(&cluster, &[&ROOMS[0], &ROOMS[1]]);
+
+        // The deleted origin and its clone in the bin follow, or the promise would never hold.
+        until("the copies are lowered", LIMIT, || {
+            cluster.try_cli(1, &["volume", "set", "kept", "--copies", "2", "--yes"]).is_ok()
+        });
         cluster.wait_healthy();
 
         // The room that relays the other's traffic with the tie-breaker must not fail.
@@ -152,6 +164,8 @@ fn one_room_wins_when_the_link_breaks_and_the_other_takes_over_when_it_burns() {
         assert!(left.contains(&cluster.wait_vm_runs("web", Some(host))));
         writer.wait_more(20, LIMIT);
         writer.stop().assert_intact(&cluster, &left);
+        let why = cluster.run(left[0], "why vm:web");
+        assert!(why.contains("Failure domain domain-"), "{why}");
         report.assert_intact(&cluster, &left);
         assert_eq!(voters(&cluster, TIE_BREAKER), [1, 2, 3, 4, 5]);
     });

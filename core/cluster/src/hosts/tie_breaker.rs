@@ -40,14 +40,26 @@ impl ClusterMap {
 
     /// Returns the number of copies of a new volume. Hosts count even while they are down or have no disk.
     pub fn default_copies(&self) -> u8 {
-        if self.has_two_sides() { 2 } else { self.hosts.len().clamp(1, DEFAULT_COPIES.into()) as u8 }
+        let by_hosts = self.hosts.len().clamp(1, DEFAULT_COPIES.into()) as u8;
+        if self.has_two_sides() { 2 } else { self.fitting_copies(by_hosts) }
+    }
+
+    /// Lowers `copies` to the number of hosts that are not declared lost, but not below two. Changes nothing unless the
+    /// cluster spreads over domains.
+    pub fn fitting_copies(&self, copies: u8) -> u8 {
+        if !self.spreads_over_domains {
+            return copies;
+        }
+        let remaining = self.working_hosts().filter(|host| !host.is_declared_lost).count();
+        remaining.max(2).min(copies.into()) as u8
     }
 
     /// Returns the volumes that keep fewer copies than new ones, if the default has risen since the map `before`.
     pub fn outgrown_volumes(&self, before: &ClusterMap) -> impl Iterator<Item = &Volume> {
         let copies = self.default_copies();
-        // The replacement of a lost host raises the default only until that host is removed.
-        let has_grown = copies > before.default_copies() && !self.hosts.keys().any(|id| self.is_lost(*id));
+        // Where a lost host counts, its replacement raises the default only until that host is removed.
+        let counts_lost_host = !self.spreads_over_domains && self.hosts.keys().any(|id| self.is_lost(*id));
+        let has_grown = copies > before.default_copies() && !counts_lost_host;
         let listed =
             self.volumes.values().filter(|volume| volume.pool == DEFAULT_POOL && !volume.is_hidden());
         listed.filter(move |volume| has_grown && volume.copies < copies)

@@ -11,10 +11,24 @@ use crate::segments::replace::{admits, fits};
 use crate::segments::schedule::MAX_EXAMINED;
 use crate::segments::slots::{MAX_STARTS, Urgency, source};
 use crate::volumes::space::Room;
-use crate::{ClusterMap, Disk, DiskState, Replacement, ReplacementReason, Slots, Volume};
+use crate::{
+    ClusterMap, Disk, DiskState, MoveObstacle, Replacement, ReplacementReason, Slots, Volume,
+    misplaced_copies,
+};
 use alloc::vec::Vec;
 use holdfast_placement::{BalanceMove, Candidate, Spread, mix, replacement};
 use holdfast_types::{HostId, ReplicaRef, SegmentInfo};
+
+/// The state of the moves of a pool's misplaced copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Spreading {
+    /// No copy is misplaced.
+    Done,
+    Moves,
+    Waits(MoveObstacle),
+    /// No disk can take a misplaced copy at present.
+    LacksTarget,
+}
 
 impl Disk {
     /// Returns true if the disk's space counts for its pool.
@@ -24,6 +38,27 @@ impl Disk {
 }
 
 impl ClusterMap {
+    /// Tells whether misplaced copies can move, in a pool that is not paused and has no move in progress.
+    pub fn spreading(&self, pool: &str) -> Spreading {
+        let spread = self.spread(pool);
+        let has_misplaced = |volume: &Volume| {
+            let mut suspects =
+                self.segments.with_hosts(volume.id, 0, spread.has_misplaced(volume.copies.into()));
+            suspects.any(|info| misplaced_copies(info, volume, &spread) > 0)
+        };
+        if !spread.has_domains() || !self.volumes.values().filter(|it| it.pool == pool).any(has_misplaced) {
+            return Spreading::Done;
+        }
+
+        match self.move_obstacle(pool) {
+            Some(obstacle) => Spreading::Waits(obstacle),
+            None if start_spreading(self, pool, 0, &mut Slots::default()).is_empty() => {
+                Spreading::LacksTarget
+            }
+            None => Spreading::Moves,
+        }
+    }
+
     /// Sums `bytes` over a pool's disks, but only as far as volumes with so many `copies` can fill them.
     pub fn usable_bytes(&self, pool: &str, copies: u8, bytes: impl Fn(&Disk) -> u64) -> u64 {
         let disks = self.disks.values().filter(|disk| disk.pool == pool);

@@ -112,7 +112,8 @@ impl ClusterMap {
     /// Returns the number of copies for a clone of `origin`. A clone is never safer than the blocks that it inherits.
     pub fn copies_of_clone(&self, origin: VolumeId, wanted: Option<u8>) -> Result<u8, CommandError> {
         let origin = self.volumes.get(&origin).ok_or(CommandError::NoSuchVolume(origin))?;
-        let most = if self.has_two_rooms() { self.default_copies() } else { origin.copies };
+        let most =
+            if self.has_two_rooms() { self.default_copies() } else { self.fitting_copies(origin.copies) };
         match wanted.unwrap_or(origin.copies.min(most)) {
             copies if copies <= origin.copies => Ok(copies),
             _ => Err(CommandError::OriginHasFewerCopies { name: origin.name.clone(), copies: origin.copies }),

@@ -231,6 +231,109 @@ fn two_rooms_get_two_copies_and_refuse_a_third() {
     assert_eq!((misplaced(&map), set_copies(&mut map, 3)), (0, refused));
 }
 
+/// Clones a volume with all its copies, and returns the clone.
+fn clone_of(map: &mut ClusterMap, volume: VolumeId) -> VolumeId {
+    let clone = VolumeId(map.next_volume);
+    let name = format!("v{}", clone.0);
+    let now = UnixSeconds(1);
+    let subject = Subject::Volume(volume);
+    let new = NewSnapshot { subject, name: name.clone(), description: None, kind: SnapshotKind::Manual, now };
+    must(map, Command::Snapshot(SnapshotCommand::Begin(new.into())));
+
+    let origin = SnapshotId { volume, number: map.lineages[&volume].last };
+    must(
+        map,
+        Command::Snapshot(SnapshotCommand::Finish { subject, snapshots: vec![origin], was_frozen: false }),
+    );
+    let new = NewClone { origin, name, now, copies: None };
+    must(map, Command::Snapshot(SnapshotCommand::CreateClone(new.into())));
+    activate(map);
+    clone
+}
+
+#[test]
+fn deleted_volumes_follow_their_relatives_to_two_copies_in_two_rooms() {
+    // Volume 1 has the clones 2 and 3, and volume 3 has the clone 4. In the states, `d` is deleted and `b` is in the bin.
+    for (states, spreads, lowered, copies, expected) in [
+        ("d---", true, &[2][..], 2, Ok([3, 2, 3, 3])),
+        ("d---", true, &[2, 4, 3], 2, Ok([2, 2, 2, 2])),
+        ("dbd-", true, &[4], 2, Ok([2, 2, 2, 2])),
+        ("-bd-", true, &[4], 2, Ok([3, 3, 2, 2])),
+        ("-bd-", true, &[4, 1], 2, Ok([2, 2, 2, 2])),
+        ("dbd-", true, &[1], 2, Err("v4")),
+        ("dbd-", true, &[4], 1, Ok([3, 3, 3, 1])),
+        ("dbd-", false, &[4], 2, Ok([3, 3, 3, 2])),
+        ("dbd-", false, &[1], 2, Err("v2~2")),
+    ] {
+        let mut map = rooms(3);
+        map.spreads_over_domains = false;
+        for origin in [1, 1, 3] {
+            clone_of(&mut map, VolumeId(origin));
+        }
+        for (volume, state) in (1..).map(VolumeId).zip(states.chars()) {
+            let into_bin = BinCommand::Add { subject: Subject::Volume(volume), now: UnixSeconds(1) };
+            match state {
+                'd' => must(&mut map, Command::Volume(VolumeCommand::Delete { volume })),
+                'b' => must(&mut map, Command::Bin(into_bin)),
+                _ => {}
+            }
+        }
+        map.spreads_over_domains = spreads;
+
+        let outcome = lowered.iter().try_for_each(|id| {
+            let subject = Subject::Volume(VolumeId(*id));
+            apply(&mut map, Command::Volume(VolumeCommand::SetCopies { subject, copies, may_lower: true }))
+                .map(drop)
+        });
+        let found = match &outcome {
+            Ok(()) => Ok([1, 2, 3, 4].map(|id| map.volumes[&VolumeId(id)].copies)),
+            Err(CommandError::CloneHasMoreCopies { clone, .. }) => Err(clone.as_str()),
+            Err(other) => panic!("{other}"),
+        };
+        assert_eq!(found, expected, "{lowered:?} of {states}");
+    }
+}
+
+#[test]
+fn new_volumes_and_clones_get_copies_that_fit_after_a_rack_is_declared_lost() {
+    for (layout, lost, copies) in [("abc", &[3][..], 2), ("abcc", &[3, 4], 2), ("aabbc", &[5], 3)] {
+        let mut map = racks(layout, 3, 1);
+        stop(&mut map, lost);
+        assert_eq!(map.default_copies(), 3, "the rack may return");
+        for host in lost.iter().copied().map(HostId) {
+            must(&mut map, Command::Host(HostCommand::Lost { host, accept_loss: false }));
+        }
+
+        assert_eq!(map.default_copies(), copies, "{layout}");
+        create(&mut map, 1, copies).expect("the default fits");
+        let clone = clone_of(&mut map, VolumeId(1));
+        assert_eq!(map.volumes[&clone].copies, copies, "{layout}");
+
+        let before = map.clone();
+        must(&mut map, Command::Host(HostCommand::Add(new_host(9))));
+        assert_eq!(map.outgrown_volumes(&before).count(), if copies == 2 { 2 } else { 0 });
+        assert_eq!(ClusterMap { spreads_over_domains: false, ..before }.default_copies(), 3);
+    }
+}
+
+#[test]
+fn the_spreading_of_a_pool_is_done_only_when_no_copy_is_misplaced() {
+    type Change = fn(&mut ClusterMap);
+    let cases: [(Change, Spreading); 5] = [
+        (|_| {}, Spreading::Moves),
+        (spread_out, Spreading::Done),
+        (|map| map.spreads_over_domains = false, Spreading::Done),
+        (|map| down(map, 5), Spreading::Waits(MoveObstacle::HostAway(HostId(5)))),
+        (|map| (1..=5).for_each(|host| set_used(map, disk_of(host, 0), 10 << 30)), Spreading::LacksTarget),
+    ];
+    for (change, expected) in cases {
+        let mut map = cluster(5, 3, 8);
+        name_domains(&mut map, "aabbc");
+        change(&mut map);
+        assert_eq!(map.spreading(POOL), expected);
+    }
+}
+
 #[test]
 fn the_smallest_rack_limits_the_pool() {
     let mut map = racks("aabbc", 3, 1);

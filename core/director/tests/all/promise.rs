@@ -7,6 +7,7 @@ use crate::common::{
 use holdfast_cluster::*;
 use holdfast_director::fit::{Demand, NoRoom, check_fit};
 use holdfast_director::ha::{predict_domain_loss, predict_failover, reserves_for_domains};
+use holdfast_director::new_vm::reduced_copies_warning;
 use holdfast_director::promise::{ObstacleKind, broken_path, caveats, obstacles, warnings_for_change};
 use holdfast_director::spread_plan::SpreadPlan;
 use holdfast_director::{Leader, waits_for_host};
@@ -217,7 +218,12 @@ fn the_prediction_for_a_domain_places_its_vms_outside_it_and_names_stopped_volum
 #[test]
 fn the_plan_counts_the_moves_and_names_the_domain_that_lacks_space() {
     let mut map = racks("aabbc", &[1, 2, 3]);
+    let said = |map: &ClusterMap| SpreadPlan::of(map).sentences(map).join(" ");
+    assert!(said(&map).starts_with("1 copy has to move to another domain. No size is reported yet"));
+    assert!(!said(&map).contains("has the space"));
+
     set_size(&mut map, 0, 1 << 30);
+    assert!(said(&map).starts_with("1 copy with about 1") && said(&map).contains("has the space"));
     assert_eq!(SpreadPlan::of(&map), SpreadPlan { copies: 1, bytes: 1 << 30, ..SpreadPlan::default() });
 
     set_used(&mut map, disk_of(5, 0), 10 << 30);
@@ -250,7 +256,13 @@ fn the_advice_fits_the_copies_the_tie_breaker_and_the_bin() {
         let entry = BinEntry { name: "gone".into(), volumes: vec![DEMO.volume], ..BinEntry::default() };
         map.bin.insert(1, entry.into());
     };
-    let cases: [(&str, &[u16], Change, &str); 7] = [
+    let delete: Change = |map| {
+        let volume = map.volumes.get_mut(&DEMO.volume).unwrap();
+        volume.former_name = Some(std::mem::replace(&mut volume.name, "demo~1".into()));
+    };
+    let cases: [(&str, &[u16], Change, &str); 9] = [
+        ("aabbT", &[1, 2, 3], delete, ": demo (deleted, but it has clones);"),
+        ("aabbT", &[1, 2, 3], delete, "`holdfast volume set demo~1 --copies 2`"),
         ("aabbT", &[1, 2], pause, "`holdfast pool rebalance default --resume`"),
         ("aabb", &[1, 3], |_| {}, "; add a host at a third site"),
         ("aabb", &[1, 2, 3], |_| {}, "; add a host in a third domain"),
@@ -359,4 +371,18 @@ fn all_vms_return_in_whichever_order_the_hosts_of_a_promised_domain_die() {
         }
     }
     assert!(promised > 40, "{promised}");
+}
+
+#[test]
+fn a_new_vm_is_told_that_a_lost_rack_costs_it_a_copy() {
+    for (layout, spreads, is_told) in
+        [("abc", true, true), ("abc", false, false), ("abcd", true, false), ("abcT", true, false)]
+    {
+        let mut map = racks(layout, &[1, 2]);
+        run_vm(&mut map, 100, 1, &[1, 2]);
+        host(&mut map, 3).is_declared_lost = true;
+        map.spreads_over_domains = spreads;
+        let said = reduced_copies_warning(&map, "vm0");
+        assert_eq!(said.is_some_and(|it| it.contains("get 2 copies")), is_told, "{layout}");
+    }
 }

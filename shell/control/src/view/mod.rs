@@ -15,8 +15,8 @@ use holdfast_api::rebalancing::BalanceState;
 use holdfast_api::volumes::{self, CopyState, RollbackState, VolumeUrls};
 use holdfast_api::{disks, hosts as api_hosts, pools as api_pools};
 use holdfast_cluster::{
-    ClusterMap, ConsoleCertificate, DiskState, HostState, MoveObstacle, ObjectType, Waiting, plan_balance,
-    unmovable_copies,
+    ClusterMap, ConsoleCertificate, DiskState, HostState, MoveObstacle, ObjectType, Spreading, Waiting,
+    plan_balance, unmovable_copies,
 };
 use holdfast_health::{Health, SegmentHealth, UnhealthySegments, health};
 use holdfast_types::{DiskId, HostId, ReplicaRef, SegmentInfo};
@@ -52,6 +52,20 @@ pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
         return (BalanceState::Rebalancing, reason);
     }
 
+    let waits = |why: &str| {
+        (BalanceState::Waiting, format!("copies have yet to move to other failure domains, but {why}"))
+    };
+    match map.spreading(pool) {
+        Spreading::Done => {}
+        Spreading::Moves => {
+            return (BalanceState::Rebalancing, "copies move to other failure domains".into());
+        }
+        Spreading::Waits(obstacle) => return waits(&obstacle_text(map, obstacle)),
+        Spreading::LacksTarget => {
+            return waits("no disk can take them now; `holdfast domain ls` shows the space");
+        }
+    }
+
     if !map.is_uneven(pool) {
         let limit = if map.spreads_over_domains { ", as far as the failure domains allow" } else { "" };
         return (BalanceState::Balanced, format!("the disks are about equally full{limit}"));
@@ -65,15 +79,18 @@ pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
         return (BalanceState::Uneven, reason.into());
     }
 
-    let reason = match map.move_obstacle(pool) {
-        None => return (BalanceState::Rebalancing, "copies move from fuller disks to emptier ones".into()),
-        Some(MoveObstacle::HostAway(host)) => {
-            format!("{} is not up, or is in maintenance", map.host_name(host))
-        }
-        Some(MoveObstacle::Update) => "the hosts are being updated".into(),
-        Some(MoveObstacle::Repair) => "copies must first be rebuilt or evacuated".into(),
-    };
-    (BalanceState::Waiting, reason)
+    match map.move_obstacle(pool) {
+        None => (BalanceState::Rebalancing, "copies move from fuller disks to emptier ones".into()),
+        Some(obstacle) => (BalanceState::Waiting, obstacle_text(map, obstacle)),
+    }
+}
+
+fn obstacle_text(map: &ClusterMap, obstacle: MoveObstacle) -> String {
+    match obstacle {
+        MoveObstacle::HostAway(host) => format!("{} is not up, or is in maintenance", map.host_name(host)),
+        MoveObstacle::Update => "the hosts are being updated".into(),
+        MoveObstacle::Repair => "copies must first be rebuilt or evacuated".into(),
+    }
 }
 
 fn host_state(state: HostState) -> api_hosts::HostState {

@@ -16,6 +16,7 @@ use holdfast_control::images::sources::{RequestSources, SourceInfo, disk_key};
 use holdfast_control::imports::Prepared;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::{new_mac, new_uuid};
+use holdfast_director::new_vm::reduced_copies_warning;
 use holdfast_director::outlook::rule_conflicts;
 use holdfast_director::vm_requests::{self, Creation, ExtraDisk, ImageDisk, NewHardware, SourceFile};
 use holdfast_events::VmEvent;
@@ -73,6 +74,7 @@ impl Context {
         let after = self.newest_map().await;
         let mut warnings = self.restarts_blocked_by(&map, &after, None);
         warnings.extend(after.vm_named(&request.name).into_iter().flat_map(|vm| rule_conflicts(&after, vm)));
+        warnings.extend(reduced_copies_warning(&after, &request.name).filter(|_| request.copies.is_none()));
         warnings.extend(dropped_login);
         Ok(Task { warnings, ..task? })
     }

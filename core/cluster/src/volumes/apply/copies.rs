@@ -15,7 +15,7 @@ use holdfast_placement::replacement;
 use holdfast_types::{DiskId, HostId, ReplicaRef, SegmentInfo, VolumeId, seal_quorum};
 
 /// Sets the number of copies for a volume, or for all volumes of a VM. Origins with fewer copies are raised too, because
-/// their clones read from them. Lowering the number needs `may_lower`.
+/// their clones read from them. Lowering the number needs `may_lower`, and includes the [`followers`].
 pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may_lower: bool) -> Outcome {
     check_copies(copies)?;
 
@@ -26,13 +26,17 @@ pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may
     };
     let inherited = subject_volumes.iter().flat_map(|volume| origins(map, *volume));
     let weaker = inherited.filter(|origin| map.volumes[origin].copies < copies);
-    let changing: BTreeSet<_> = subject_volumes.iter().copied().chain(weaker).collect();
+    let asked: BTreeSet<_> = subject_volumes.iter().copied().chain(weaker).collect();
+    let followers = &followers(map, &subject_volumes, copies) - &asked;
+    let changing = &asked | &followers;
 
     // Work on a copy, because a refusal must leave the map unchanged.
     let mut next = map.clone();
     let mut changed = Changed::No;
     let mut room = Room::new(map);
-    for volume in changing.iter().map(|id| &map.volumes[id]).filter(|volume| volume.copies != copies) {
+    for volume in
+        asked.iter().chain(&followers).map(|id| &map.volumes[id]).filter(|volume| volume.copies != copies)
+    {
         if map.has_difference(volume.id) {
             return Err(CommandError::CopiesDiffer { name: volume.name.clone() });
         }
@@ -77,6 +81,28 @@ fn origins(map: &ClusterMap, clone: VolumeId) -> impl Iterator<Item = VolumeId> 
     core::iter::successors(origin(&clone), origin)
 }
 
+/// Returns the deleted volumes that go down to two copies together with `lowered`, in a cluster with two rooms.
+///
+/// These are the deleted origins of `lowered`, and the deleted clones of both. They would otherwise keep a third copy that
+/// no list of volumes shows. A volume keeps its copies while a clone that is not deleted has more than two.
+fn followers(map: &ClusterMap, lowered: &[VolumeId], copies: u8) -> BTreeSet<VolumeId> {
+    if !map.has_two_rooms() || copies != map.default_copies() {
+        return BTreeSet::new();
+    }
+
+    let clones = || map.clones().map(|(clone, _)| clone);
+    let has_more = |id: &VolumeId| map.volumes[id].copies > copies;
+    let is_deleted = |id: &VolumeId| map.volumes[id].is_hidden();
+    let stronger = clones().filter(|id| has_more(id) && !is_deleted(id) && !lowered.contains(id));
+    let needed = BTreeSet::from_iter(stronger.flat_map(|clone| origins(map, clone)));
+    let may_follow = |id: &VolumeId| has_more(id) && is_deleted(id) && !needed.contains(id);
+
+    let above = BTreeSet::from_iter(lowered.iter().flat_map(|id| origins(map, *id)).filter(may_follow));
+    let is_lowered = |id: VolumeId| lowered.contains(&id) || above.contains(&id);
+    let below = clones().filter(|id| may_follow(id) && origins(map, *id).any(is_lowered));
+    below.chain(above.iter().copied()).collect()
+}
+
 fn check_lowering(
     map: &ClusterMap,
     volume: &Volume,
@@ -85,8 +111,11 @@ fn check_lowering(
 ) -> Result<(), CommandError> {
     let name = volume.name.clone();
     let clones = map.clones().map(|(clone, _)| &map.volumes[&clone]);
-    let mut stronger = clones.filter(|clone| clone.copies > copies && !changing.contains(&clone.id));
-    if let Some(clone) = stronger.find(|clone| origins(map, clone.id).any(|o| o == volume.id)) {
+    let stronger = clones.filter(|clone| clone.copies > copies && !changing.contains(&clone.id));
+    let blocking = stronger.filter(|clone| origins(map, clone.id).any(|o| o == volume.id));
+    // In two rooms a deleted clone follows its own clones, so the operator must begin with these.
+    let has_two_rooms = map.has_two_rooms();
+    if let Some(clone) = blocking.min_by_key(|clone| has_two_rooms && clone.is_hidden()) {
         return Err(CommandError::CloneHasMoreCopies {
             name,
             clone: clone.name.clone(),
