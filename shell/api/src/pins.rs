@@ -39,7 +39,8 @@ impl Pins {
     /// Records the object that `text` has found, or null. Its name then stands for it too.
     fn record(&self, collection: &'static str, text: &str, object: &Value) {
         self.seen().entry((collection, text.into())).or_default();
-        let Some(name) = object["name"].as_str() else { return };
+        // A deleted volume is called `NAME~ID`. That name is never reused, and no `id:` selects such a volume.
+        let Some(name) = object["name"].as_str().filter(|name| !name.contains('~')) else { return };
         let id = match &object["id"] {
             Value::Number(id) => id.to_string(),
             Value::String(id) => id.clone(),
