@@ -78,7 +78,8 @@ Development:
     --interrupt      instead, interrupt each operation after each of its steps
   fuzz [TARGET]    fuzz the parsers of untrusted input, and store the corpus: iscsi, nbd, frames, http, import (default: all)
     --minutes N      time for each target (default: 20)
-  scale [HOSTS]    measure the control plane's work for clusters of 5 to HOSTS hosts (default: 100; about 8 minutes)
+  scale [HOSTS [RACKS]]
+                   measure the control plane's work for clusters of 5 to HOSTS hosts (default: 100; about 8 minutes)
   bench            compare performance with the raw disk or an older build (see ./x bench --help)
   bench backup [MIB]    compare backup and restore with plain restic on MIB of data (default: 1024)
   bench diagnose [MIB]  compare holdfast diagnose with grep, zgrep and lnav on MIB of logs (default: 1024);

@@ -12,6 +12,7 @@ use holdfast_types::{
     ClusterId, DiskId, GrantReason, HostId, KeyHash, LogPosition, SegmentCommand, SegmentInfo, Time,
 };
 use std::collections::BTreeMap;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,8 +54,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Returns a healthy cluster in which all VMs run.
-    pub fn new(hosts: u16, vms: usize) -> Self {
+    /// Returns a healthy cluster in which all VMs run. With `racks`, it spreads over that many failure domains.
+    pub fn new(hosts: u16, vms: usize, racks: Option<NonZeroU16>) -> Self {
         let mut map = ClusterMap::default();
         let mut change = |command| drop(apply(&mut map, command).expect("the command is valid"));
         let host =
@@ -95,6 +96,14 @@ impl Cluster {
             }
         }
 
+        if let Some(racks) = racks {
+            map.hosts
+                .values_mut()
+                .for_each(|host| host.failure_domain = Some(format!("rack{}", host.id.0 % racks)));
+            map.spreads_over_domains = true;
+        }
+
+        let mut change = |command| drop(apply(&mut map, command).expect("the command is valid"));
         (0..vms).for_each(|n| change(Command::Vm(VmCommand::Create(new_vm(n).into()))));
         rules(hosts, vms).for_each(|command| change(Command::Placement(command)));
         change(Command::Placement(PlacementCommand::SetAutomatic { on: true }));

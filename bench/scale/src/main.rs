@@ -10,6 +10,7 @@ use comfy_table::{CellAlignment, Table, presets};
 use holdfast_types::HostId;
 use rustix::time::{ClockId, clock_gettime};
 use std::hint::black_box;
+use std::num::NonZeroU16;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -25,10 +26,15 @@ const REPETITIONS: usize = 5;
 
 /// Measures the control plane of simulated clusters of growing size, and prints one table per scenario.
 fn main() -> ExitCode {
-    let Some(max_hosts) = std::env::args().nth(1).map_or(Some(u16::MAX), |hosts| hosts.parse().ok()) else {
-        eprintln!("usage: ./x scale [HOSTS]; HOSTS is the number of hosts of the largest cluster to measure");
+    let Ok(numbers) = std::env::args().skip(1).map(|it| it.parse()).collect::<Result<Vec<NonZeroU16>, _>>()
+    else {
+        eprintln!(
+            "usage: ./x scale [HOSTS [RACKS]]; the largest cluster has HOSTS hosts, and all spread over RACKS failure domains"
+        );
         return ExitCode::from(2);
     };
+    let max_hosts = numbers.first().map_or(u16::MAX, |hosts| hosts.get());
+    let racks = numbers.get(1).copied();
 
     let work_headings =
         ["hosts", "VMs", "decision", "alarm check", "console update", "status", "vm run", "next move"];
@@ -38,7 +44,7 @@ fn main() -> ExitCode {
 
     for (hosts, vms) in SIZES.into_iter().filter(|(hosts, _)| *hosts <= max_hosts) {
         eprintln!("Measuring {hosts} hosts with {vms} VMs");
-        let cluster = Cluster::new(hosts, vms);
+        let cluster = Cluster::new(hosts, vms, racks);
         healthy.add_row(work_row(&cluster, work::decision(&cluster)));
 
         // Add an empty disk, which gives the leader something to balance.
