@@ -10,7 +10,7 @@ import { cluster, hostName, link } from "./store.js";
 import { Table } from "./table.js";
 const total = (domain, part) => domain.pools.reduce((sum, pool) => sum + pool[part], 0);
 const pathOf = ({ name }) => `/domains/${encodeURIComponent(name)}`;
-const prediction = ({ keeps_majority, stopped_volumes, vms }) => (_jsxs(_Fragment, { children: [_jsxs("p", { children: ["The control plane ", keeps_majority ? "keeps its" : "has no", " majority. ", stopped_volumes.length ? `These volumes stop: ${stopped_volumes.join(", ")}.` : "All volumes continue."] }), _jsx("ul", { children: vms.map(({ vm, to, reason }) => _jsx("li", { children: to ? `${vm} restarts on ${hostName(to)}` : _jsxs(_Fragment, { children: [vm, " stays off: ", _jsx(Text, { of: reason ?? "" })] }) }, vm)) })] }));
+const prediction = ({ hosts, keeps_majority, stopped_volumes, vms, caveats }) => (_jsxs(_Fragment, { children: [_jsxs("p", { children: ["These hosts are assumed to fail: ", hosts.join(", "), "."] }), _jsxs("p", { children: ["The control plane ", keeps_majority ? "keeps its" : "has no", " majority. ", stopped_volumes.length ? `These volumes stop: ${stopped_volumes.join(", ")}.` : "All volumes continue."] }), caveats?.map(({ code, text, advice }) => _jsx("p", { children: _jsx(Text, { of: `The loss may be worse, because ${text}; ${advice}.` }) }, code)), _jsx("ul", { children: vms.map(({ vm, to, reason, breaks_rule }) => _jsx("li", { children: to ? `${vm} restarts on ${hostName(to)}${breaks_rule ? `, which breaks rule ${breaks_rule}` : ""}` : _jsxs(_Fragment, { children: [vm, " stays off: ", _jsx(Text, { of: reason ?? "" })] }) }, vm)) })] }));
 const actions = [
     {
         label: "What if it fails…", role: "viewer",
@@ -28,7 +28,7 @@ const actions = [
 ];
 function DomainTable() {
     const answer = useCurrent("/domains");
-    return (_jsxs(_Fragment, { children: [!!answer?.plan?.copies && _jsx("p", { children: answer.plan.sentences.join(" ") }), _jsx(Table, { rows: answer?.domains ?? [], id: (domain) => domain.name, empty: "", sort: "domain", texts: true, act: (domain) => _jsx(ActionButtons, { of: actions, it: domain, name: domain.name }), columns: [
+    return (_jsxs(_Fragment, { children: [!!answer?.plan?.copies && !cluster.value?.domains?.any_may_fail && _jsx("p", { children: answer.plan.sentences.join(" ") }), _jsx(Table, { rows: answer?.domains ?? [], id: (domain) => domain.name, empty: "", sort: "domain", texts: true, act: (domain) => _jsx(ActionButtons, { of: actions, it: domain, name: domain.name }), columns: [
                     { title: "Domain", by: (domain) => domain.name },
                     { title: "Hosts", by: (domain) => domain.hosts.join(", "), wide: true },
                     { title: "Up", by: (domain) => domain.hosts_up, show: (domain) => `${domain.hosts_up} of ${domain.hosts.length}`, right: true },

@@ -292,13 +292,13 @@ export type DiskState = "ok" | "full" | "nearly-full" | "failed" | "missing" | "
 export type Domain = { free_memory: number; hosts: (string)[]; hosts_up: number; memory: number; name: string; pools: (DomainPool)[]; votes: number; };
 
 /** The predicted effect of the failure of a whole domain. */
-export type DomainLoss = { hosts: (string)[]; keeps_majority: boolean; stopped_volumes: (string)[]; vms: (VmRelocation)[]; };
+export type DomainLoss = { caveats?: (DomainObstacle)[]; hosts: (string)[]; keeps_majority: boolean; stopped_volumes: (string)[]; vms: (VmRelocation)[]; };
 
 /** A reason why some failure domain must not fail. */
 export type DomainObstacle = { advice: string; code: DomainObstacleCode; text: string; };
 
-/** The kind of a reason why some failure domain must not fail. - `spread-off`: The cluster does not spread over domains. - `too-few-domains`: The hosts are in fewer than two domains. - `no-tie-breaker`: Two domains have no tie-breaker outside them. - `host-without-domain`: A host has no domain. - `votes`: The responding voters outside a domain are no majority. - `volume-unspreadable`: A pool has too few domains for the copies of a volume. - `copies-misplaced`: Copies have yet to move. - `copies-missing`: Too few copies outside a domain are current. - `vm-on-one-copy`: A VM with high availability needs a volume with one copy. - `capacity`: The other domains lack the memory, a network or a CPU model for a VM. - `strict-rule`: Strict rules keep a VM off all hosts in the other domains. - `broken-path`: Two hosts reach each other only through a third. - `needs-confirmation`: A VM would wait for the confirmation that its host is off. - `ha-disarmed`: High availability is disarmed. - `cluster-shutdown`: The cluster shuts down, or waits for its hosts. - `unconfirmed`: The responding host cannot confirm that its knowledge is current. - `other`: A kind that only a later release knows. */
-export type DomainObstacleCode = "spread-off" | "too-few-domains" | "no-tie-breaker" | "host-without-domain" | "votes" | "volume-unspreadable" | "copies-misplaced" | "copies-missing" | "vm-on-one-copy" | "capacity" | "strict-rule" | "broken-path" | "needs-confirmation" | "ha-disarmed" | "cluster-shutdown" | "unconfirmed" | "other";
+/** The kind of a reason why some failure domain must not fail. - `spread-off`: The cluster does not spread over domains. - `too-few-domains`: The hosts are in fewer than two domains. - `no-tie-breaker`: Two domains have no tie-breaker outside them. - `host-without-domain`: A host has no domain. - `votes`: The responding voters outside a domain are no majority. - `volume-unspreadable`: A pool has too few domains for the copies of a volume. - `copies-misplaced`: Copies have yet to move. - `copies-missing`: Too few copies outside a domain are current. - `vm-on-one-copy`: A VM with high availability needs a volume with one copy. - `capacity`: The other domains lack the memory, a network or a CPU model for a VM. - `strict-rule`: Strict rules keep a VM off all hosts in the other domains. - `broken-path`: Two hosts reach each other only through a third. - `planned-stop`: A host is stopping, or an update may restart one. - `needs-confirmation`: A VM would wait for the confirmation that its host is off. - `ha-disarmed`: High availability is disarmed. - `cluster-shutdown`: The cluster shuts down, or waits for its hosts. - `unconfirmed`: The responding host cannot confirm that its knowledge is current. - `other`: A kind that only a later release knows. */
+export type DomainObstacleCode = "spread-off" | "too-few-domains" | "no-tie-breaker" | "host-without-domain" | "votes" | "volume-unspreadable" | "copies-misplaced" | "copies-missing" | "vm-on-one-copy" | "capacity" | "strict-rule" | "broken-path" | "planned-stop" | "needs-confirmation" | "ha-disarmed" | "cluster-shutdown" | "unconfirmed" | "other";
 
 /** The disks that one failure domain has in one pool. */
 export type DomainPool = { copies: number; free: number; name: string; size: number; };
@@ -538,7 +538,7 @@ export type Mute = { actor: string; code?: Code | null; id: number; reason: stri
 export type MuteList = { items: (Mute)[]; next?: string | null; revision: number; total: number; };
 
 /** A network for virtual machines. */
-export type Network = { bridge: string; created_ms: number; hosts: (number)[]; id?: number | null; missing: (MissingBridge)[]; name: string; revision?: string; trunk?: string | null; uplink?: string | null; vlan?: number | null; vms: (string)[]; };
+export type Network = { bridge: string; created_ms: number; hosts: (number)[]; id?: number | null; missing: (MissingBridge)[]; name: string; pending?: (number)[]; revision?: string; trunk?: string | null; uplink?: string | null; vlan?: number | null; vms: (string)[]; };
 
 /** The latest results of the network checks, which run all the time. */
 export type NetworkCheck = { faults: (Problem)[]; hosts: (HostNetworks)[]; networks: (string)[]; round: number; };

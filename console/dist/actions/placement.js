@@ -77,9 +77,10 @@ export const placementCreations = [
             title: "New placement rule", about: ABOUT,
             fields: [
                 { name: "name", label: "Name", required: true },
-                { name: "kind", label: "Keep the VMs", kind: "one", value: "apart", options: [["apart", "apart"], ["together", "together"], ["only-on", "on certain hosts"]] },
+                { name: "kind", label: "Keep the VMs", kind: "one", value: "apart", options: [["apart", "apart"], ["together", "together"], ["only-on", "on certain hosts or in certain failure domains"]] },
                 { name: "by_domain", label: "Apart means in different failure domains", kind: "check", value: false },
-                vmsField(), tagsField(), { ...hostsField(), hint: "only for a rule that keeps the VMs on certain hosts" }, domainsField(), strictField(),
+                vmsField(), tagsField(), { ...hostsField(), hint: "only for a rule that keeps the VMs on certain hosts" },
+                { ...domainsField(), hint: "only for a rule that keeps the VMs in certain failure domains; one per line" }, strictField(),
             ],
             verb: "Create", request: (values) => ["POST", "/rules", values], done: showWarnings,
         }),
