@@ -21,7 +21,8 @@ function listDisks(vm: Vm, heading: string, kept: boolean) {
   return names.length ? ` ${heading}: ${names.join(", ")}.` : "";
 }
 const nameOf = (vm: Vm) => vm.name;
-const isOff = (vm: Vm) => vm.state === "stopped" || vm.state === "creating";
+const isComplete = (vm: Vm) => vm.state !== "creating" && vm.state !== "unfinished";
+const isOff = (vm: Vm) => vm.state === "stopped" || !isComplete(vm);
 const openWindow = (vm: Vm, which: string) =>
   void window.open(`${pageOf(vm)}/${which}?id=${vm.id}`, `${vm.id}-${which}`, "popup,width=1040,height=820");
 
@@ -87,7 +88,7 @@ export const vmActions: Action<Vm>[] = [
       }),
   },
   {
-    label: "Change…", role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: (vm) => vm.state !== "creating",
+    label: "Change…", role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: isComplete,
     run: (vm) =>
       openDialog({
         title: `Change ${vm.name}`,
@@ -130,7 +131,7 @@ export const vmActions: Action<Vm>[] = [
       }),
   },
   {
-    label: "Rename…", role: "admin", fits: (vm) => vm.state !== "creating",
+    label: "Rename…", role: "admin", fits: isComplete,
     run: (vm) =>
       openDialog({
         title: `Rename ${vm.name}`, about: "Nothing restarts. The VM's volumes and backups follow the name. The guest keeps its own host name.",
@@ -139,7 +140,7 @@ export const vmActions: Action<Vm>[] = [
       }),
   },
   {
-    label: "Make template…", role: "admin", fits: (vm) => vm.state !== "creating",
+    label: "Make template…", role: "admin", fits: isComplete,
     run: (vm) =>
       openDialog({
         title: `Make a template from ${vm.name}`,
@@ -150,7 +151,7 @@ export const vmActions: Action<Vm>[] = [
       }),
   },
   {
-    label: "Add disk…", role: "admin", route: "POST /vms/{vm}/disks", vm: nameOf, part: "disks", fits: (vm) => vm.state !== "creating",
+    label: "Add disk…", role: "admin", route: "POST /vms/{vm}/disks", vm: nameOf, part: "disks", fits: isComplete,
     run: (vm) => {
       const free = all("volume").filter((volume) => !ownerOf(volume)).map((volume) => volume.name);
       const leaving = vm.disks.filter((disk) => disk.detaching).map(({ volume }): [string, string] => [volume, `${volume} (keep it attached)`]);
@@ -167,7 +168,7 @@ export const vmActions: Action<Vm>[] = [
     },
   },
   {
-    label: "Add interface…", role: "admin", part: "networks", fits: (vm) => vm.state !== "creating",
+    label: "Add interface…", role: "admin", part: "networks", fits: isComplete,
     run: (vm) =>
       openDialog({
         title: `Add a network interface to ${vm.name}`,
@@ -176,7 +177,7 @@ export const vmActions: Action<Vm>[] = [
         act: async (values) => void (await callApi("POST", `${vmPath(vm)}/interfaces`, values)),
       }),
   },
-  ...protections<Vm>("vm", (vm) => vm.state !== "creating"),
+  ...protections<Vm>("vm", isComplete),
   {
     label: "Reset…", role: "operator", route: "POST /vms/{vm}/reset", vm: nameOf, isDangerous: true, fits: (vm) => vm.state === "running" || vm.state === "paused",
     run: (vm) =>
@@ -202,7 +203,7 @@ export const vmActions: Action<Vm>[] = [
       };
       openDialog({
         title: `Delete ${vm.name}?`,
-        about: `${vm.state === "creating" ? "The unfinished VM is discarded." : binNotice("VM")}${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
+        about: `${isComplete(vm) ? binNotice("VM") : "The unfinished VM is discarded."}${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
         fields: may("admin") ? [force, PERMANENTLY] : [force], verb: "Delete",
         request: ({ force, now = false }) => ["DELETE", `${vmPath(vm)}?force=${force}&now=${now}`],
         done: (deleted: Deleted) => {

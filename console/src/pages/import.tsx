@@ -18,6 +18,7 @@ const MAX_OPEN_NAMES = 6;
 
 const TONES = {
   waiting: "off", checking: "busy", copying: "busy", ready: "ok", imported: "ok", "already-imported": "info", refused: "critical", failed: "critical", cancelled: "off",
+  "awaits-last-run": "info",
 } as const satisfies Record<ImportState, string>;
 
 const isHere = (it: ImportedVm) => it.state === "imported" || it.state === "already-imported";
@@ -67,7 +68,7 @@ function Hardware({ of: { vm, source_networks, boot_disk } }: { of: ImportedVm }
   );
 }
 
-const Name = ({ of }: { of: ImportedVm }) => (isHere(of) ? <a href={`/vms/${of.name}`}>{of.name}</a> : <>{of.name}</>);
+const Name = ({ of }: { of: ImportedVm }) => (isHere(of) || of.state === "awaits-last-run" ? <a href={`/vms/${of.name}`}>{of.name}</a> : <>{of.name}</>);
 
 function VmTable({ vms, original = label, name = (it) => <Name of={it} /> }: { vms: ImportedVm[] } & Partial<Record<"original" | "name", Column<ImportedVm>["show"]>>) {
   const ms = (it: ImportedVm) => it.elapsed_ms ?? it.estimated_ms;
@@ -163,7 +164,7 @@ function Choices({ vms }: { vms: ImportedVm[] }) {
         {request !== checked && <small>Check your changes before the import.</small>}
         {canImport && <small>{bytes(sum(chosen, (it) => it.read_bytes))} to read{chosen.every((it) => it.estimated_ms != null) && `, in about ${duration(sum(chosen, (it) => it.estimated_ms!))}`}</small>}
         <button class={canImport ? "" : "main"} disabled={isOff} onClick={send(() => checkImport(request, ticks))}>Check again</button>
-        <button class={canImport ? "main" : ""} disabled={isOff || !canImport} onClick={send(() => startImport(request, chosen))}>Import {count(chosen.length, "VM")}</button>
+        <button class={canImport ? "main" : ""} disabled={isOff || !canImport} onClick={send(() => startImport(request, chosen))}>{request.warm ? "Copy" : "Import"} {count(chosen.length, "VM")}</button>
       </div>
     </>
   );
@@ -173,7 +174,7 @@ function Report({ task }: { task: Task }) {
   const { is: report, wrong, isFinal } = useReport(task);
   const own = isFinal && draft.value?.task === task.id ? draft.value : undefined;
   const vms = report?.vms ?? [];
-  const counts = Object.keys(TONES).map((state) => [vms.filter((it) => it.state === state).length, state.replace("-", " ")]);
+  const counts = Object.keys(TONES).map((state) => [vms.filter((it) => it.state === state).length, state.replaceAll("-", " ")]);
   const error = report?.error ? errorText(report.error) : (task.error ?? (isFinal && wrong?.message));
   // The task's error would only repeat the first obstacle.
   const alert = report?.interruption ?? (!vms.some((it) => it.error) && error);
@@ -194,9 +195,11 @@ function Report({ task }: { task: Task }) {
         {own?.isPlan && vms.some((it) => it.preparations.length) && " Before you import, read below the table how to prepare the guests."}
         {vms.some((it) => it.state === "copying") && " The import continues if you close this page."}
         {isFinal && vms.some((it) => it.state === "imported") && " Nothing was started. Keep the originals off when you start the VMs."}
+        {isFinal && vms.some((it) => it.state === "awaits-last-run") && " Keep the snapshots. To finish, shut the originals down, and import again without “Warm run”."}
       </p>
       {alert && <p class="wrong" role="alert"><span><Text of={alert} /></span></p>}
-      <Advice title="Obstacles" vms={vms} lines={(it) => (it.error ? [errorText(it.error)] : [])} />
+      <Advice title="Obstacles" vms={vms} lines={(it) => (it.obstacles?.length ? it.obstacles : it.error ? [it.error] : []).map(errorText)} />
+      <Advice title="Warnings" vms={vms} lines={(it) => it.warnings ?? []} />
       {vms.length > 0 && (own?.isPlan ? <Choices vms={vms} /> : <><Section title="VMs"><VmTable vms={vms} /></Section><Differences vms={vms} /></>)}
     </div>
   );

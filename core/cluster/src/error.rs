@@ -290,6 +290,8 @@ pub enum CommandError {
          would be lost with it"
     )]
     TooManyCopiesForTwoRooms { copies: u8 },
+    #[error("the import of virtual machine {name} is unfinished, so its disks lack data")]
+    ImportUnfinished { name: String },
 }
 
 /// A part of a VM whose amount is limited.

@@ -56,6 +56,7 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "the creators of credentials, and join tokens that end with their creator"),
     (Format::V0_2, "the revocation of single join tokens"),
     (Format::V0_2, "a required second factor"),
+    (Format::V0_2, "warm imports, and imports that continue after an interruption"),
     (Format::V0_2, "IDs for pools, rules, policies, targets, API tokens and login providers"),
     (Format::V0_2, "a single verified backup in the status of backups"),
 ];

@@ -64,7 +64,10 @@ fn missing(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
             && map.has_data_to_back_up(subject)
             && !map.is_excepted_from_backups(subject)
     };
-    let all: Vec<_> = map.real_vms().filter(|vm| !is_new(vm.created) && lacks(Subject::Vm(vm.id))).collect();
+    let all: Vec<_> = map
+        .real_vms()
+        .filter(|vm| !is_new(vm.created) && !vm.awaits_last_run() && lacks(Subject::Vm(vm.id)))
+        .collect();
     let names = name_some(all.iter().map(|vm| vm.name.clone()), MAX_NAMED);
     problem_of_all(Code::BackupMissing, &all, format!("there is no recent, verified backup of {names}"))
 }

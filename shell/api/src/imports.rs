@@ -54,6 +54,10 @@ pub struct ImportVms {
     pub disk_bus: Option<DiskBus>,
     /// The model for all interfaces. Defaults to that of each original.
     pub interface_model: Option<InterfaceModel>,
+    /// True to copy only the data below the newest VMware snapshot of each disk, while the originals may run. The new
+    /// virtual machines stay `unfinished` until a request without it has copied the rest.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub warm: bool,
 }
 
 impl ImportVms {
@@ -85,8 +89,17 @@ pub struct ImportedVm {
     pub name: String,
     /// The step that its import has reached.
     pub state: ImportState,
-    /// The reason why it was refused or has failed.
+    /// The reason why it has failed, or its first obstacle.
     pub error: Option<ApiError>,
+    /// All reasons why it was refused. If it runs, that comes last.
+    #[serde(default)]
+    pub obstacles: Vec<ApiError>,
+    /// Sentences about things that do not stop the import, but may make it slow or make it fail.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// True if data that an earlier run has copied is kept.
+    #[serde(default)]
+    pub is_continued: bool,
     /// The virtual machine that is created; null if that is not known. The disks have sizes once they are checked.
     pub vm: Option<CreateVm>,
     /// The source's name for the network of each interface.
@@ -130,10 +143,12 @@ pub enum ImportState {
     AlreadyImported,
     /// A check has failed, and nothing was created.
     Refused,
-    /// The copy has failed, and was removed.
+    /// The copy has failed. Its error says whether the data is kept for another run.
     Failed,
-    /// The task ended first, and nothing of this virtual machine remains.
+    /// The task ended first. A cancellation removes the virtual machine, unless an earlier run has created it.
     Cancelled,
+    /// A warm run has copied the data below its snapshot. The virtual machine cannot start before the last run.
+    AwaitsLastRun,
 }
 
 /// A request for the SSH keys of an ESXi host.

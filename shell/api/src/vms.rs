@@ -40,6 +40,8 @@ pub enum VmState {
     /// The host or QEMU does not respond, so the state is unknown. The virtual machine's `reason` field describes
     /// what happens next.
     Unknown,
+    /// The disks have only a part of their data, and wait for another run of the import.
+    Unfinished,
 }
 
 /// A virtual machine.
@@ -105,6 +107,9 @@ pub struct Vm {
     pub upgrade_hardware: bool,
     /// ID of the task that creates the disks, while it is running.
     pub task: Option<u64>,
+    /// Number of bytes of its disks whose data below all VMware snapshots is stored; null unless its import is unfinished.
+    #[serde(default)]
+    pub imported_bytes: Option<u64>,
     /// The host on which a pending virtual machine is about to start; null if it cannot start yet.
     pub starts_on: Option<u16>,
     /// True if a host has failed to start the virtual machine since it was last asked to run. `reason` says why.

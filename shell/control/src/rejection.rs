@@ -323,6 +323,10 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::ImageUsed { vm, .. } => {
             return (Conflict, format!("eject it first: `holdfast vm set {vm} --no-cdrom`"));
         }
+        E::ImportUnfinished { .. } => (
+            Conflict,
+            "shut the original down, and repeat its `holdfast vm import` without --warm; that command also takes settings",
+        ),
         E::VmUnfinished { .. } | E::ImageUnfinished { .. } => {
             (Conflict, "`holdfast task ls` shows the progress")
         }

@@ -13,13 +13,21 @@ use holdfast_api::imports::{ESXI_SCHEME, IMPORT_REPORT, IMPORT_VMS, ImportState,
 use holdfast_api::tasks::{CANCEL_TASK, Task, TaskState};
 use holdfast_api::vms::{DiskBus, InterfaceModel};
 use holdfast_api::{ApiError, Client, ErrorKind};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::signal::ctrl_c;
+use tokio::time::{Instant, sleep};
 
 /// Limit for reading a definition, which may be a disk that was named by mistake.
 const MAX_XML_BYTES: u64 = 4 << 20;
+/// Number of times that an import is repeated after the loss of its daemon. The import itself may be the cause.
+const MAX_RESTARTS: usize = 3;
+/// Time for the daemon to return, which covers a reboot of its host.
+const RESTART_PATIENCE: Duration = Duration::from_secs(30 * 60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Arguments of `holdfast vm import`.
 #[derive(Args)]
@@ -29,6 +37,10 @@ pub struct Import {
     /// Import nothing; make the same checks, list the differences, and estimate the time
     #[arg(long)]
     dry_run: bool,
+    /// Copy the data below the newest VMware snapshot while the originals run; after their shutdown, repeat the
+    /// command without this option
+    #[arg(long)]
+    warm: bool,
     /// Import only these virtual machines, by their old or new names, separated by commas
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     only: Vec<String>,
@@ -126,6 +138,7 @@ impl Import {
             settings: self.hardware.settings.patch(),
             disk_bus: self.hardware.bus,
             interface_model: self.hardware.model,
+            warm: self.warm,
         })
     }
 
@@ -133,14 +146,15 @@ impl Import {
     pub(super) async fn run(self, context: &Context, client: &Client) -> Result<(), Failure> {
         let is_plan = self.dry_run;
         let route = if is_plan { &PLAN_IMPORT } else { &IMPORT_VMS };
-        let id = client.send(route, (), &self.into_request()?).await?.id;
+        let request = self.into_request()?;
+        let id = Cell::new(client.send(route, (), &request).await?.id);
 
         let following = async {
-            if !is_plan {
-                let rejoin = format!("If this terminal closes, it continues: see `holdfast task wait {id}`.");
-                tell(context, &format!("The import is task {id}. Ctrl-C cancels it. {rejoin}"));
+            if is_plan {
+                return wait(context, client, id.get()).await;
             }
-            wait(context, client, id).await
+            follow_across_restarts(context, client, &request, &id).await?;
+            wait(context, client, id.get()).await
         };
 
         // `biased` installs the Ctrl-C handler before `following` tells the user that Ctrl-C cancels the import.
@@ -150,6 +164,7 @@ impl Import {
             ended = following => return ended,
         }
 
+        let id = id.get();
         let cancelling = async {
             client.ask(&CANCEL_TASK, id).await?;
             wait(context, client, id).await
@@ -164,6 +179,45 @@ impl Import {
     }
 }
 
+/// Follows the import whose task is in `id`. If its daemon goes away, repeats the request when that is back, because no
+/// daemon stores the source or its password.
+async fn follow_across_restarts(
+    context: &Context,
+    client: &Client,
+    request: &ImportVms,
+    id: &Cell<u64>,
+) -> Result<(), Failure> {
+    let is_away = |error: &ApiError| {
+        matches!(error.kind, ErrorKind::Unreachable | ErrorKind::Unknown | ErrorKind::Unavailable)
+    };
+    let mut restarts = 0;
+    loop {
+        let task = id.get();
+        let rejoin = format!("If this terminal closes, it continues: see `holdfast task wait {task}`.");
+        tell(context, &format!("The import is task {task}. Ctrl-C cancels it. {rejoin}"));
+        match follow(context, client, task).await {
+            Err(error) if is_away(&error) && restarts < MAX_RESTARTS => restarts += 1,
+            ended => return Ok(ended.map(drop)?),
+        }
+
+        tell(context, "The daemon does not answer. The import continues when it is back.");
+        let deadline = Instant::now() + RESTART_PATIENCE;
+        id.set(loop {
+            sleep(RETRY_INTERVAL).await;
+            match client.send(&IMPORT_VMS, (), request).await {
+                Ok(task) => break task.id,
+                Err(error) if !is_away(&error) => return Err(error.into()),
+                Err(error) if Instant::now() > deadline => {
+                    return Err(error
+                        .hint("repeat the command when the host is back; it continues the copy")
+                        .into());
+                }
+                Err(_) => {}
+            }
+        });
+    }
+}
+
 /// Prints a line of progress. A closed stream must not fail the command.
 fn tell(context: &Context, text: &str) {
     if !context.json() {
@@ -172,9 +226,10 @@ fn tell(context: &Context, text: &str) {
 }
 
 /// Shows the progress of an import or of its plan until it ends.
-async fn follow(context: &Context, client: &Client, id: u64) -> Result<Task, Failure> {
+async fn follow(context: &Context, client: &Client, id: u64) -> Result<Task, ApiError> {
     let bar = output::progress(0, context.json());
     let mut announced_vms = BTreeSet::new();
+    let mut warned_vms = BTreeSet::new();
     let mut interruption = None;
     loop {
         let task = task::poll(client, id).await?;
@@ -193,7 +248,14 @@ async fn follow(context: &Context, client: &Client, id: u64) -> Result<Task, Fai
         for (position, vm) in vms.iter().enumerate() {
             let step =
                 format!("{} of {}, {}: {}", position + 1, vms.len(), report::label(vm), report::state(vm));
-            let has_copied = matches!(vm.state, ImportState::Imported | ImportState::Failed);
+            let has_copied =
+                matches!(vm.state, ImportState::Imported | ImportState::AwaitsLastRun | ImportState::Failed);
+
+            // The operator may rather start the original again than wait for a copy that begins anew.
+            if vm.state == ImportState::Copying && warned_vms.insert(position) {
+                let name = report::label(vm);
+                bar.suspend(|| vm.warnings.iter().for_each(|it| tell(context, &format!("{name}: {it}"))));
+            }
 
             // The current VM drives the progress bar. In an import of several VMs, each one that has ended is announced
             // once.
@@ -214,7 +276,7 @@ pub async fn wait(context: &Context, client: &Client, id: u64) -> Result<(), Fai
     let task = follow(context, client, id).await?;
     let unfinished = task.error.map(|why| {
         ApiError::new(ErrorKind::Refused, format!("{}: {why}", task.description))
-            .hint("repeat the command; it skips what is imported already")
+            .hint("repeat the command; it skips what is imported already, and continues an unfinished copy")
     });
     let report = match (client.ask(&IMPORT_REPORT, id).await, &unfinished) {
         (Ok(report), _) => report,

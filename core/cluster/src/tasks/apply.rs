@@ -5,6 +5,7 @@ use crate::apply::{Changed, Outcome, check_limit, check_text};
 use crate::segments::departures;
 use crate::snapshots::apply::rollback;
 use crate::vms::apply::migration;
+use crate::vms::imports;
 use crate::{
     ClusterMap, CommandError, ENDED_TASKS, MAX_ANSWER_BYTES, MAX_TASKS, NewDisk, NewTask, NewVm,
     SingleResult, Subject, Task, TaskId, TaskWork, access, backups, images, vms, volumes,
@@ -88,7 +89,7 @@ pub(crate) fn fail(
 }
 
 /// Ends a task, as failed if there is an `error`. The VMs and the image that it was creating become usable, or are deleted
-/// after a failure. Ending a task again changes nothing.
+/// after a failure, unless an import can continue them. Ending a task again changes nothing.
 pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: UnixSeconds) -> Outcome {
     let task = map.tasks.get(&id).ok_or(CommandError::NoSuchTask(id))?;
     if task.ended.is_some() {
@@ -115,16 +116,15 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
         delete_temporary(map, subject, now);
     }
 
-    // If this task was an import, cancel the tasks that still copy the disks of its VMs.
-    let imported =
-        map.vms.values().filter(|vm| vm.imported_from.is_some_and(|origin| origin.task == Some(id)));
-    for copy_task in Vec::from_iter(imported.filter_map(|vm| vm.creation_task)) {
-        cancel(map, copy_task, now)?;
-    }
+    let task = map.tasks[&id].clone();
+    imports::end_copies(map, &task)?;
 
     let created_vms: Vec<VmId> =
         map.vms.values().filter(|vm| vm.creation_task == Some(id)).map(|vm| vm.id).collect();
     for vm in created_vms {
+        if imports::pause(map, vm, &task) {
+            continue;
+        }
         if has_failed {
             vms::delete_with_disks(map, vm);
         } else {
@@ -205,6 +205,7 @@ pub(crate) fn finish_creation(map: &mut ClusterMap, id: VmId) {
     vms::change(map, id, |vm| {
         vm.creation_task = None;
         vm.uefi_source = None;
+        vm.unfinished_import = None;
         vm.spec.make_mut().disks.iter_mut().for_each(|disk| disk.make_mut().content = None);
     });
     vms::assign_disks(map, id, None);

@@ -73,6 +73,8 @@ pub enum VmCommand {
     KeepDevice { vm: VmId, device: VmDevice },
     /// Records the static addresses, by MAC address, on the seed that `task` has rolled back or restored. Since format 55.
     SeedRestored { task: crate::TaskId, addresses: BTreeMap<[u8; 6], String> },
+    /// Records how much of its source a volume of an unfinished import holds. Since format 55.
+    Copied { task: crate::TaskId, volume: VolumeId, checkpoint: crate::Checkpoint },
 }
 
 impl VmCommand {
@@ -85,7 +87,9 @@ impl VmCommand {
                 Handling::once(Format::V0_2)
             }
             Self::Create(new) => Handling::idempotent(new.format()),
-            Self::PrepareSeed { .. } | Self::SeedRestored { .. } => Handling::idempotent(Format::V0_2),
+            Self::PrepareSeed { .. } | Self::SeedRestored { .. } | Self::Copied { .. } => {
+                Handling::idempotent(Format::V0_2)
+            }
             Self::Change { .. }
             | Self::SetDesiredState { .. }
             | Self::Stalled { .. }
@@ -145,6 +149,7 @@ impl VmCommand {
             Self::AddDisk { vm, disk } => devices::add_disk(map, vm, &disk),
             Self::PrepareSeed { vm, seed } => devices::prepare_seed(map, vm, &seed),
             Self::SeedRestored { task, addresses } => Ok(devices::seed_restored(map, task, &addresses)),
+            Self::Copied { task, volume, checkpoint } => vms::imports::record(map, task, volume, checkpoint),
             Self::AddInterface { vm, interface } => devices::add_interface(map, vm, interface),
             Self::ChangeInterface { vm, change } => devices::change_interface(map, vm, &change),
             Self::RemoveDevice { vm, device } => devices::remove(map, vm, device, None),

@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod command;
+pub(crate) mod imports;
 pub(crate) mod locality;
 pub(crate) mod record;
 pub(crate) mod start_order;

@@ -32,7 +32,8 @@ pub struct Vm {
     /// The mark of a guest that was asked to power off, and may still obey although the request has ended. It follows the
     /// guest through migrations, and ends with it. The time matters only in format 54 (docs/decisions/0154).
     pub restart: Option<UnixSeconds>,
-    /// The task that is still filling the VM's disks. The VM cannot start until this task ends.
+    /// The task that fills the VM's disks. The VM cannot start while this is set. The task has ended, and may be
+    /// forgotten, if the VM has a [`Self::paused_import`].
     pub creation_task: Option<TaskId>,
     /// The VM's current process, if any.
     #[serde(with = "holdfast_types::growing::optional")]
@@ -105,6 +106,7 @@ pub struct Vm {
     pub uefi_source: Option<VolumeId>,
     /// A number that rises when the seed gets other data. It stands for that data, which may be secret, in the revision.
     pub seed_changes: u64,
+    pub unfinished_import: Option<Growing<crate::UnfinishedImport>>,
 }
 
 /// The first start of a VM that may have run its guest.
@@ -148,7 +150,7 @@ pub struct Labels {
 /// The digests by which a repeated import recognises its source. A UUID would not do, because copies share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportOrigin {
-    /// The import task. An unfinished VM is deleted when this task ends. `None` for a restored VM.
+    /// The import task. The copy of the VM's disks ends with it. `None` for a restored VM.
     pub task: Option<TaskId>,
     /// The digest of the source's place, name and UUID.
     pub identity: u64,
@@ -556,6 +558,8 @@ pub struct NewVm {
     pub hosts: Vec<HostId>,
     /// The map's [`crate::ClusterMap::wanted_memory`] when the capacity was checked. The command fails if it has grown.
     pub checked_memory: Option<u64>,
+    /// The run of the import, if a later one may continue it.
+    pub import_run: Option<Growing<crate::ImportRun>>,
 }
 
 impl crate::ClusterMap {
@@ -569,7 +573,8 @@ impl crate::ClusterMap {
 impl NewVm {
     /// Returns the first format that can create this VM.
     pub(crate) fn format(&self) -> crate::Format {
-        let is_new = self.checked_memory.is_some() || self.disks.iter().any(|disk| disk.is_cdrom());
+        let has_new_field = self.checked_memory.is_some() || self.import_run.is_some();
+        let is_new = has_new_field || self.disks.iter().any(|disk| disk.is_cdrom());
         if is_new { crate::Format::V0_2 } else { crate::Format::FIRST }
     }
 

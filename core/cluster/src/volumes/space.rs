@@ -59,6 +59,18 @@ impl SpaceNeed {
         }
     }
 
+    /// Limits each segment's need to the extents that it lacks. This holds for volumes without snapshots.
+    pub fn limit_to_unwritten(&mut self, map: &ClusterMap) {
+        for (&volume, list) in &mut self.extents {
+            let size = map.volumes.get(&volume).map_or(0, |volume| volume.size);
+            for (index, needed) in (0..).zip(list) {
+                let bytes = size.saturating_sub(u64::from(index) * SEGMENT_BYTES).min(SEGMENT_BYTES);
+                let unwritten = extents(bytes).saturating_sub(map.copy_extents(SegmentId { volume, index }));
+                *needed = unwritten.min(*needed);
+            }
+        }
+    }
+
     /// Returns the segments that need space, with their bytes.
     fn segments(&self) -> impl Iterator<Item = (SegmentId, u64)> {
         self.extents.iter().flat_map(|(&volume, list)| {

@@ -6,8 +6,8 @@ use crate::new_vm::{self, FirstBoot};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, DesiredState, DiskBus, DiskContent, Format, ImageKind, ImportOrigin,
-    Interface, Labels, NewDisk, NewTask, NewVm, TaskCommand, TaskId, Template, TemplatePart, UnixSeconds,
-    VmCommand, VmSettings, VmSettingsPatch, VmSpec, check_boots, check_hard_disk,
+    ImportRun, Interface, Labels, NewDisk, NewTask, NewVm, TaskCommand, TaskId, Template, TemplatePart,
+    UnixSeconds, VmCommand, VmSettings, VmSettingsPatch, VmSpec, check_boots, check_hard_disk,
 };
 use holdfast_types::{BLOCK_BYTES, DiskRole, Growing, SnapshotId, VolumeId};
 
@@ -32,6 +32,7 @@ pub struct Creation {
     /// The task that the VM must not outlast.
     pub owner: Option<TaskId>,
     pub imported_from: Option<ImportOrigin>,
+    pub import_run: Option<ImportRun>,
     /// The task that fills the disks. The plan writes its description.
     pub task: NewTask,
     /// The size of a volume for UEFI variables, or `None` if the firmware is not installed.
@@ -125,6 +126,7 @@ pub fn create(map: &ClusterMap, request: &Creation, origins: &[SnapshotId]) -> R
         task: Some(NewTask { description, ..request.task.clone() }.into()),
         created: request.now,
         imported_from: request.imported_from,
+        import_run: request.import_run.clone().map(Growing::from),
         ..NewVm::default()
     };
     let (mut new, _) = new_vm::build(map, new, disks, first_boot.as_ref()).map_err(Refusal::Seed)?;
@@ -167,7 +169,8 @@ impl Parts {
         if let Some((name, template)) = image_name.zip(template) {
             check_inherited_networks(map, request, name, template)?;
         }
-        if let Some(other) = map.vms.values().find(|vm| vm.uuid == request.uuid) {
+        let replaced = request.import_run.as_ref().and_then(|run| run.continues).map(|(vm, _)| vm);
+        if let Some(other) = map.vms.values().find(|vm| vm.uuid == request.uuid && Some(vm.id) != replaced) {
             return Err(Refusal::UuidTaken { by: other.name.clone() });
         }
 

@@ -1,17 +1,18 @@
 //! Measures the space that disk images need, and claims it for the task that copies them.
+//!
+//! A flat VMware disk shows its zeros only to a reader, and may lie beyond a slow line. If it does not fit at its full
+//! size, it is copied without a claim, and [`check_room`] stops the copy when the space runs out.
 
 use super::image_file::{ImageFile, Reader};
 use super::qemu_img::{self, Medium, PROGRAM, RAW};
 use super::sources::{RequestSources, disk_key};
-use super::vmdk::Disk;
 use crate::Shared;
+use crate::rejection::rejected;
 use crate::system::path_job::Run;
 use crate::tasks::space;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, SpaceNeed, TaskId, Vm};
-use holdfast_consensus::blocking;
+use holdfast_cluster::{ClusterMap, CommandError, Shortage, SpaceNeed, TaskId, Vm};
 use holdfast_types::VolumeId;
-use std::sync::Arc;
 
 /// A file or an NBD export that is copied to a new volume.
 pub(super) struct Import<'a> {
@@ -34,17 +35,43 @@ impl<'a> Import<'a> {
     }
 }
 
-/// Claims the space for all imports at once, so that none begins unless all fit.
+/// The space that some imports need.
+pub struct Estimate {
+    pub need: SpaceNeed,
+    /// The shortage if everything that may be zeros is data. `need` then leaves all that out.
+    pub doubt: Option<Shortage>,
+}
+
+/// The runs of one import. A run is a range of a source that holds data.
+struct Runs {
+    possible: Vec<Run>,
+    /// The part of `possible` that surely takes space, or `None` for all.
+    certain: Option<Vec<Run>>,
+}
+
+/// Claims the space for all imports at once, so that none begins unless all fit. Returns false if the claim may not
+/// cover all their data.
 pub(super) async fn claim(
     shared: &Shared,
     task: TaskId,
     imports: &[Import<'_>],
-) -> Result<(), crate::tasks::TaskFailure> {
+) -> Result<bool, crate::tasks::TaskFailure> {
     if imports.is_empty() {
-        return Ok(());
+        return Ok(true);
     }
-    let need = measure(shared, &*shared.newest_map().await, imports).await?;
-    Ok(space::claim(shared, task, need).await?)
+    let Estimate { need, doubt } = measure(shared, &*shared.newest_map().await, imports).await?;
+    space::claim(shared, task, need).await?;
+    Ok(doubt.is_none())
+}
+
+/// Fails if a copy without a claim may not write at this byte of its volume.
+pub(super) fn check_room(map: &ClusterMap, volume: VolumeId, position: u64) -> Result<(), ApiError> {
+    let mut need = SpaceNeed::default();
+    need.add_ranges(volume, std::iter::once(position..position + 1));
+    map.check_space(&need).map_err(|shortage| {
+        let message = format!("the data does not fit: its next part {shortage}");
+        ApiError { message, ..rejected(CommandError::NoSpace(shortage.into())) }
+    })
 }
 
 /// Returns the space that the task of a new VM would claim for its files. `map` is the result of a dry run.
@@ -53,7 +80,7 @@ pub async fn space_for_files(
     map: &ClusterMap,
     vm: &Vm,
     sources: &RequestSources<'_>,
-) -> Result<SpaceNeed, ApiError> {
+) -> Result<Estimate, ApiError> {
     let files = vm.spec.disks.iter().filter_map(|disk| {
         let file = sources.file(&disk_key(vm.uuid, vm.imported_from, disk.slot.into()))?;
         Some(Import::of_file(file, disk.volume))
@@ -62,53 +89,56 @@ pub async fn space_for_files(
     measure(shared, map, &files).await.map_err(|why| ApiError::new(ErrorKind::Invalid, why))
 }
 
-/// Returns the space that the imports need in their volumes. A run is a range of a source that holds data. The sources are
-/// searched for zeros only if the first estimate does not fit.
-async fn measure(shared: &Shared, map: &ClusterMap, imports: &[Import<'_>]) -> Result<SpaceNeed, String> {
-    let mut allocated = Vec::new();
+/// Returns the space that the imports need in their volumes. Files of `qemu-img` are searched for zeros only if the first
+/// estimate does not fit.
+async fn measure(shared: &Shared, map: &ClusterMap, imports: &[Import<'_>]) -> Result<Estimate, String> {
+    let mut all = Vec::new();
     for import in imports {
-        allocated.push(allocated_runs(shared, import).await?);
+        all.push(allocated_runs(shared, map, import).await?);
     }
 
-    let need = |allocated: &[Vec<Run>]| {
+    let need = |all: &[Runs], select: fn(&Runs) -> &[Run]| {
         let mut need = SpaceNeed::default();
-        for (import, runs) in imports.iter().zip(allocated) {
-            need.add_ranges(import.volume, runs.iter().map(Run::range));
+        for (import, runs) in imports.iter().zip(all) {
+            need.add_ranges(import.volume, select(runs).iter().map(Run::range));
         }
+        need.limit_to_unwritten(map);
         need
     };
 
-    if map.check_space(&need(&allocated)).is_err() {
+    if map.check_space(&need(&all, |runs| &runs.possible)).is_err() {
         // A block device or a preallocated file may hold mostly zeros, which are not copied. They can be found only by
         // reading the data.
-        for (import, runs) in imports.iter().zip(&mut allocated) {
-            let Origin::File(image) = import.origin else { continue };
-            *runs = match &image.reader {
-                Reader::Qemu { file, .. } => {
-                    file.without_zeros(std::mem::take(runs)).await.map_err(|e| e.to_string())?
-                }
-                Reader::Own { disk, .. } => {
-                    disk.clone().find_zeros().await.map_err(|e| e.to_string())?;
-                    runs_of(disk.clone()).await
-                }
+        for (import, runs) in imports.iter().zip(&mut all) {
+            let Origin::File(ImageFile { reader: Reader::Qemu { file, .. }, .. }) = import.origin else {
+                continue;
             };
+            let allocated = std::mem::take(&mut runs.possible);
+            runs.possible = file.without_zeros(allocated).await.map_err(|e| e.to_string())?;
         }
     }
 
-    Ok(need(&allocated))
+    let most = need(&all, |runs| &runs.possible);
+    Ok(match map.check_space(&most) {
+        Ok(()) => Estimate { need: most, doubt: None },
+        Err(shortage) => {
+            let least = need(&all, |runs| runs.certain.as_ref().unwrap_or(&runs.possible));
+            Estimate { need: least, doubt: Some(shortage) }
+        }
+    })
 }
 
-async fn runs_of(disk: Arc<Disk>) -> Vec<Run> {
-    blocking(move || disk.ranges().into_iter().map(Run::of).collect()).await
-}
-
-/// Returns the runs that are not known to read as zeros.
-async fn allocated_runs(shared: &Shared, import: &Import<'_>) -> Result<Vec<Run>, String> {
+/// Returns the runs that are not known to read as zeros, and have yet to be copied.
+async fn allocated_runs(shared: &Shared, map: &ClusterMap, import: &Import<'_>) -> Result<Runs, String> {
     let (source, format) = match import.origin {
         Origin::Volume(medium) => (medium, RAW),
         Origin::File(image) => match &image.reader {
             Reader::Qemu { medium, .. } => (medium, image.format()),
-            Reader::Own { disk, .. } => return Ok(runs_of(disk.clone()).await),
+            Reader::Own { disk, .. } => {
+                let writes = disk.writes(&map.checkpoint(import.volume)).await.map_err(|e| e.to_string())?;
+                let runs = |ranges: Vec<_>| ranges.into_iter().map(Run::of).collect();
+                return Ok(Runs { possible: runs(writes.possible), certain: Some(runs(writes.certain)) });
+            }
         },
     };
     let output = qemu_img::query(shared, "map", source, Some(format)).await?;
@@ -116,7 +146,7 @@ async fn allocated_runs(shared: &Shared, import: &Import<'_>) -> Result<Vec<Run>
     let parse = move || {
         let runs: Vec<Run> = serde_json::from_slice(&output)
             .map_err(|e| format!("cannot parse the output of {PROGRAM}: {e}"))?;
-        Ok(runs.into_iter().filter(|run| !run.zero).collect())
+        Ok(Runs { possible: runs.into_iter().filter(|run| !run.zero).collect(), certain: None })
     };
     tokio::task::spawn_blocking(parse).await.map_err(|e| e.to_string())?
 }

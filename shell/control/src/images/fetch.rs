@@ -168,12 +168,8 @@ async fn request_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Answ
 pub(super) async fn probe_url(url: &str, may_be_local: bool) -> Result<SourceInfo, ApiError> {
     let Prefix { bytes: head, length, .. } = fetch_prefix(url, may_be_local, HEAD_BYTES).await?;
     check_not_foreign(&without_secrets(url), &head)?;
-    let info = |(size, format): (u64, String)| SourceInfo {
-        size,
-        kind: ImageKind::detect(&format, &head),
-        format,
-        read_bytes: length.unwrap_or(size),
-    };
+    let info =
+        |(size, format): (u64, String)| SourceInfo { size, kind: ImageKind::detect(&format, &head), format };
     detect_format(&head, length).map(info).ok_or_else(|| {
         let url = without_secrets(url);
         ApiError::new(

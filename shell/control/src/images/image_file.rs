@@ -5,13 +5,13 @@
 use super::folder::{Entry, Folder};
 use super::local_folder::LocalFolder;
 use super::qemu_img::{self, Medium, PROGRAM, RAW};
-use super::vmdk::{Disk, Files, Named};
+use super::vmdk::{Disk, Files, Named, Reach};
 use crate::Shared;
 use crate::callers::Caller;
 use crate::rejection::rejected;
 use crate::system::path_job::{HeldFile, refused};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::ImageKind;
+use holdfast_cluster::{Checkpoint, ImageKind};
 use holdfast_import::disk::{Descriptor, DiskError, SparseHeader, check_raw_length, names};
 use holdfast_vm::ForeignFile;
 use serde::Deserialize;
@@ -54,8 +54,6 @@ pub struct SourceInfo {
     /// The name of the format in `qemu-img`.
     pub format: String,
     pub kind: ImageKind,
-    /// The number of bytes that a copy reads from the source.
-    pub read_bytes: u64,
 }
 
 const _: () = assert!(ImageKind::HEAD_BYTES <= ForeignFile::HEAD_BYTES);
@@ -80,28 +78,28 @@ pub(super) enum Reader {
 }
 
 impl ImageFile {
-    /// Checks a disk that the description of a VM names. It must be a VMDK, unless the `format` is raw.
+    /// Checks a disk that the description of a VM names. It must be a VMDK, unless the `format` is raw. Its tables
+    /// are checked only by [`Self::read_bytes`].
     pub async fn in_folder(
         folder: Arc<dyn Folder>,
         name: &str,
         format: Option<&str>,
+        reach: Reach,
     ) -> Result<Self, ApiError> {
         let files = Files::list(folder).await?;
         if format != Some(RAW) {
-            return Ok(Self::of_disk(Disk::open(files, name, Named::ByVm).await?, VMDK, None));
+            return Ok(Self::of_disk(Disk::open(files, name, Named::ByVm, reach).await?, VMDK, None));
         }
         let file = files.find(name, "the VM")?;
         let head = files.read(file, 0..file.length.min(ForeignFile::HEAD_BYTES as u64)).await?;
         holdfast_cluster::check_hard_disk(name, ImageKind::detect(RAW, &head)).map_err(rejected)?;
         check_raw_length(&head, file.length).map_err(|error| refused(name, error))?;
         files.check_no_snapshot_names(name)?;
-        Ok(Self::of_disk(Disk::open(files, name, Named::AsRaw).await?, RAW, None))
+        Ok(Self::of_disk(Disk::open(files, name, Named::AsRaw, Reach::All).await?, RAW, None))
     }
 
     fn of_disk(disk: Arc<Disk>, format: &str, file: Option<HeldFile>) -> Self {
-        let size = disk.size;
-        let read_bytes = disk.read_bytes;
-        let info = SourceInfo { size, read_bytes, format: format.into(), kind: ImageKind::Disk };
+        let info = SourceInfo { size: disk.size, format: format.into(), kind: ImageKind::Disk };
         Self { info, reader: Reader::Own { file: file.filter(|_| disk.files.len() == 1), disk } }
     }
 
@@ -167,7 +165,8 @@ impl ImageFile {
         if ForeignFile::detect(&opened.head) != Some(ForeignFile::VmdkDescriptor) {
             check_not_foreign(path, &opened.head)?;
         }
-        let disk = Disk::open(files, name, Named::Alone).await?;
+        let disk = Disk::open(files, name, Named::Alone, Reach::All).await?;
+        disk.steps(&Checkpoint::default()).await?;
         Ok(Self::of_disk(disk, VMDK, Some(file)))
     }
 
@@ -203,7 +202,7 @@ impl ImageFile {
         let is_fixed_vhd = stated.is_none() && format == RAW && path.to_ascii_lowercase().ends_with(".vhd");
         file.check_length(path, if is_fixed_vhd { VHD } else { &format }).await?;
         let kind = ImageKind::detect(&format, &file.opened.head);
-        let info = SourceInfo { size, format, kind, read_bytes: file.opened.length };
+        let info = SourceInfo { size, format, kind };
         Ok(Self { info, reader: Reader::Qemu { file, medium } })
     }
 
@@ -213,6 +212,22 @@ impl ImageFile {
 
     pub fn info(&self) -> SourceInfo {
         self.info.clone()
+    }
+
+    /// Returns the digests of the layers by which a copy can continue. Only a disk that Holdfast reads itself has any.
+    pub(crate) fn layers(&self) -> Vec<u64> {
+        match &self.reader {
+            Reader::Qemu { .. } => Vec::new(),
+            Reader::Own { disk, .. } => disk.digests(),
+        }
+    }
+
+    /// Returns the number of bytes that a copy reads after `copied`. Fails if the tables of that part are damaged.
+    pub(crate) async fn read_bytes(&self, copied: &Checkpoint) -> Result<u64, ApiError> {
+        Ok(match &self.reader {
+            Reader::Qemu { file, .. } => file.opened.length,
+            Reader::Own { disk, .. } => disk.steps(copied).await?.iter().map(|step| step.read_bytes).sum(),
+        })
     }
 
     /// Returns the names of all files of a disk in a folder.

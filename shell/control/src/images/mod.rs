@@ -10,12 +10,15 @@ pub mod catalogue;
 pub mod fetch;
 pub mod folder;
 pub mod image_file;
+mod layered_copy;
 pub mod local_folder;
 mod qemu_img;
 pub mod seeds;
 pub mod sources;
 pub mod uploads;
 mod vmdk;
+
+pub(crate) use vmdk::Reach;
 
 use crate::Shared;
 use crate::system::curl::without_secrets;
@@ -25,11 +28,12 @@ use crate::tasks::space;
 use crate::tasks::worker::snapshot_export;
 use allocation::Import;
 use holdfast_api::tasks::Progress;
-use holdfast_cluster::{ClusterMap, DiskContent, TaskId, Volume};
+use holdfast_cluster::{Checkpoint, ClusterMap, DiskContent, TaskId, Volume};
 use holdfast_qemu::TPM_AREA;
 use holdfast_types::{DiskRole, ProcessId, VolumeId};
 use holdfast_vm::Seed;
 use image_file::{ImageFile, Reader};
+use layered_copy::LayeredCopy;
 use qemu_img::{Medium, RAW};
 use sources::{Offers, Source, disk_key};
 use std::path::PathBuf;
@@ -74,6 +78,12 @@ struct Target {
     bytes: u64,
     /// The progress of the task when this volume begins.
     before: Progress,
+    /// True if an import records its progress, so that a later run can continue.
+    is_resumable: bool,
+    /// The part that earlier runs have copied.
+    copied: Checkpoint,
+    /// False if the task's claim may not cover the data.
+    is_claimed: bool,
 }
 
 impl Target {
@@ -84,16 +94,17 @@ impl Target {
 }
 
 /// Gives each volume its part of one progress for the whole task.
-fn divide_progress(all: &mut [(Target, Content)]) {
+async fn divide_progress(all: &mut [(Target, Content)]) -> Result<(), TaskFailure> {
     let mut sum = 0;
     for (volume, content) in all.iter_mut() {
         if let Content::Foreign { source: Source::File(image), .. } = content {
-            volume.bytes = image.info().read_bytes;
+            volume.bytes = image.read_bytes(&volume.copied).await?;
         }
         volume.before.done_bytes = sum;
         sum += volume.bytes;
     }
     all.iter_mut().for_each(|(volume, _)| volume.before.total_bytes = sum);
+    Ok(())
 }
 
 /// Returns the volumes that a task must fill, with their content.
@@ -106,7 +117,15 @@ fn volumes_to_fill(
     let target = |volume: &Volume| {
         let writer = map.writers.get(&volume.id).and_then(|writer| writer.process);
         let before = Progress { done_bytes: 0, total_bytes: 0 };
-        Target { id: volume.id, bytes: volume.size, before, medium: export(volume, writer) }
+        Target {
+            id: volume.id,
+            bytes: volume.size,
+            before,
+            medium: export(volume, writer),
+            is_resumable: map.vm_with_disk(volume.id).is_some_and(|vm| vm.unfinished_import.is_some()),
+            copied: map.checkpoint(volume.id),
+            is_claimed: false,
+        }
     };
 
     if let Some(image) = map.images.values().find(|image| image.creation_task == Some(task)) {
@@ -195,19 +214,21 @@ pub(crate) async fn fill(
     task: TaskId,
 ) -> Result<(), TaskFailure> {
     let mut all = volumes_to_fill(map, task, offers)?;
-    divide_progress(&mut all);
-
-    // The size of a download's content is known only afterwards.
-    let local = all.iter().filter_map(|(volume, content)| match content {
-        Content::Foreign { source: Source::File(file), .. } => Some(Import::of_file(file, volume.id)),
-        Content::Volume(medium) => Some(Import::of_volume(medium, volume.id)),
-        _ => None,
-    });
-    let local: Vec<Import> = local.collect();
+    let volumes = Vec::from_iter(all.iter().map(|(volume, _)| volume.id));
 
     let copy = async {
-        allocation::claim(shared, task, &local).await?;
-        for (volume, content) in &all {
+        divide_progress(&mut all).await?;
+
+        // The size of a download's content is known only afterwards.
+        let local = all.iter().filter_map(|(volume, content)| match content {
+            Content::Foreign { source: Source::File(file), .. } => Some(Import::of_file(file, volume.id)),
+            Content::Volume(medium) => Some(Import::of_volume(medium, volume.id)),
+            _ => None,
+        });
+        let is_claimed = allocation::claim(shared, task, &Vec::from_iter(local)).await?;
+
+        for (volume, content) in &mut all {
+            volume.is_claimed = is_claimed;
             match content {
                 Content::Seed(seed) => write_seed(shared, task, seed, volume).await?,
                 Content::ClonedUefi => qemu_img::erase(shared, &volume.medium, TPM_AREA).await?,
@@ -227,11 +248,14 @@ pub(crate) async fn fill(
         Err(map.lost_source(task, &later).map_or(error, |why| TaskFailure::new("source-lost", why)))
     };
 
-    // Watch for the deletion of any of the volumes. This also detects cancellation, because cancelling a task
-    // deletes its volumes.
+    // The end of the task deletes its volumes, unless an import can continue.
+    let is_over = |map: &std::sync::Arc<ClusterMap>| {
+        let has_ended = map.tasks.get(&task).is_none_or(|task| task.ended.is_some());
+        has_ended || volumes.iter().any(|volume| !map.volumes.contains_key(volume))
+    };
     let mut maps = shared.control.map();
-    let deleted = maps.wait_for(|map| all.iter().any(|(volume, _)| !map.volumes.contains_key(&volume.id)));
-    // If a volume is deleted first, `select!` drops `copy`, which kills its child processes.
+    let deleted = maps.wait_for(is_over);
+    // If that comes first, `select!` drops `copy`, which kills its child processes.
     let done = tokio::select! {
         done = copy => done,
         _ = deleted => Err("cancelled".into()),
@@ -249,7 +273,7 @@ async fn import(
     task: TaskId,
     source: &Source,
     checksum: Option<&str>,
-    volume: &Target,
+    volume: &mut Target,
 ) -> Result<(), TaskFailure> {
     let unverified = |why| TaskFailure::new("checksum-failed", why);
     let (url, may_be_local) = match source {
@@ -259,7 +283,7 @@ async fn import(
                     image.only_file().ok_or("one checksum cannot cover a disk of several files; omit it")?;
                 fetch::verify(&file.opened.path, checksum).await.map_err(unverified)?;
             }
-            return Ok(copy_image(shared, task, image, volume).await?);
+            return copy_image(shared, task, image, volume).await;
         }
         Source::Url { url, may_be_local } => (url, *may_be_local),
     };
@@ -272,8 +296,8 @@ async fn import(
     // Only the first bytes were probed so far. Validate the complete file.
     let image = ImageFile::probe(shared, &without_secrets(url), file, None, None).await;
     let image = image?;
-    allocation::claim(shared, task, &[Import::of_file(&image, volume.id)]).await?;
-    Ok(copy_image(shared, task, &image, volume).await?)
+    volume.is_claimed = allocation::claim(shared, task, &[Import::of_file(&image, volume.id)]).await?;
+    copy_image(shared, task, &image, volume).await
 }
 
 /// Writes the cloud-init seed disk.
@@ -300,15 +324,14 @@ async fn convert(
     qemu_img::convert(shared, source, format, &volume.medium, |done| volume.report(shared, task, done)).await
 }
 
-async fn copy_image(shared: &Shared, task: TaskId, image: &ImageFile, volume: &Target) -> Result<(), String> {
+async fn copy_image(
+    shared: &Shared,
+    task: TaskId,
+    image: &ImageFile,
+    volume: &Target,
+) -> Result<(), TaskFailure> {
     match &image.reader {
-        Reader::Qemu { medium, .. } => convert(shared, task, medium, image.format(), volume).await,
-        Reader::Own { disk, .. } => {
-            let tell = |done| volume.report(shared, task, done);
-            disk.clone()
-                .copy(shared.dir.vms(), volume.medium.name.clone(), tell)
-                .await
-                .map_err(|e| e.to_string())
-        }
+        Reader::Qemu { medium, .. } => Ok(convert(shared, task, medium, image.format(), volume).await?),
+        Reader::Own { disk, .. } => LayeredCopy { shared, task, disk, volume }.run().await,
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Nothing here writes to a source, or stores a secret.
 
+mod earlier_run;
 mod esxi;
 mod ova;
 mod package;

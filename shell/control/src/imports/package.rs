@@ -16,12 +16,17 @@ use std::sync::Arc;
 /// The extensions of the files that describe VMware's VMs.
 pub(super) const DESCRIPTORS: [&str; 4] = ["ova", "ovf", "vmx", "vmtx"];
 
+/// The code of the error for a VM that runs or is suspended.
+pub(super) const SOURCE_IN_USE: &str = "source-in-use";
+
 const _: () = assert!(MAX_DESCRIPTOR_BYTES <= MAX_READ_BYTES);
 
 /// The files of one or more VMs.
 pub(super) struct Package {
     /// The files. Listing them fails if the VM is in use, or if its descriptor has changed.
     pub(super) folder: Arc<dyn Folder>,
+    /// The same files, also while the VM runs.
+    pub(super) live_folder: Arc<dyn Folder>,
     pub(super) entries: Vec<Entry>,
     descriptor: String,
 }
@@ -31,8 +36,9 @@ impl Package {
     pub(super) async fn open(source: &Source, path: &str) -> Result<(Self, Vec<Found>), ApiError> {
         let (place, name) = split(path);
         let inner = source.folder(place).await?;
+        let entries = inner.list().await?;
         let mut package =
-            Self { entries: inner.list().await?, folder: inner.clone(), descriptor: name.into() };
+            Self { entries, folder: inner.clone(), live_folder: inner.clone(), descriptor: name.into() };
         let file = package.entry(name)?.clone();
         if has_extension(name, &["ova", "tar"]) {
             let watched = Arc::new(Watched { inner, file: file.clone(), may_run: false });
@@ -56,7 +62,8 @@ impl Package {
                     .hint("unpack it with tar, and import the folder"));
             }
         };
-        Ok(Self { folder: Arc::new(ova), entries, descriptor })
+        let folder = Arc::new(ova);
+        Ok(Self { live_folder: folder.clone(), folder, entries, descriptor })
     }
 
     async fn parse(&self, place: &str, may_be_libvirt: bool) -> Result<Vec<Found>, ApiError> {
@@ -186,7 +193,7 @@ struct Watched {
 fn check_no_sign_of_use(name: &str) -> Result<(), ApiError> {
     // The message names no single file, so that a report of many running VMs can give it once.
     let (state, files, next) = if name.starts_with(".lck-") || has_extension(name, &["lck", "vswp"]) {
-        ("running", "*.lck, .lck-* or *.vswp", "shut it down")
+        ("running", "*.lck, .lck-* or *.vswp", "shut it down, or first copy most of its data with `warm`")
     } else if has_extension(name, &["vmss"]) {
         ("suspended", "*.vmss", "resume it and shut it down")
     } else {
@@ -198,7 +205,8 @@ fn check_no_sign_of_use(name: &str) -> Result<(), ApiError> {
     )
     .hint(format!(
         "{next}; if it is certainly off on all hosts, that file is a leftover, which you can remove"
-    )))
+    ))
+    .code(SOURCE_IN_USE))
 }
 
 impl Folder for Watched {

@@ -1,9 +1,11 @@
 //! Turns one VM of a source into a request for its creation, with checked disks.
 
-use super::package::{Package, pieces};
+use super::earlier_run::Continuation;
+use super::package::{Package, SOURCE_IN_USE, pieces};
 use super::search::{self, Candidate};
 use super::source::{Source, split};
 use super::{MAX_NAMES, digest, invalid, refused};
+use crate::images::Reach;
 use crate::images::folder::{Entry, Folder};
 use crate::images::image_file::ImageFile;
 use crate::vms::view;
@@ -13,7 +15,7 @@ use holdfast_api::size::show;
 use holdfast_api::tasks::Progress;
 use holdfast_api::vms::{CreateDisk, CreateInterface, CreateVm};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, ImportOrigin, TaskId};
+use holdfast_cluster::{ClusterMap, ImportOrigin, ImportRun, TaskId, Vm};
 use holdfast_import::{
     Checksum, Choices, Description, Differences, DiskSource, Format, Network, PackagedFile, Plan,
 };
@@ -43,18 +45,16 @@ pub struct Described<'a> {
     identity: u64,
 }
 
-/// The open disks of a VM.
-struct Disks {
-    /// Each disk with the name of its file, or `None` for an empty disk.
-    images: Vec<Option<(String, ImageFile)>>,
-    /// A digest of their files' lengths and times, and of the interfaces. It is `None` if a change would not show.
-    content: Option<u64>,
-}
+/// A disk with the name of its file.
+type OpenDisk = (String, ImageFile);
 
-/// A VM whose disks are open, and checked except for their checksums.
+/// A VM whose disks are open, and checked except for their checksums. If it has obstacles, it is only a draft.
 pub struct Prepared {
     pub request: CreateVm,
     pub origin: ImportOrigin,
+    pub run: Option<ImportRun>,
+    /// The reason why the VM's files may still change, if it runs or is suspended.
+    pub in_use: Option<ApiError>,
     /// The disks, by their `source` in the request.
     pub images: BTreeMap<String, Arc<ImageFile>>,
     /// The package of the disks; `None` for libvirt.
@@ -83,8 +83,28 @@ impl<'a> Described<'a> {
     /// Returns the name of the VM that an earlier import has made from this source VM. A request that gives a different
     /// name asks for a new VM.
     pub async fn imported_as(&self, map: &ClusterMap) -> Result<Option<String>, ApiError> {
-        let Some((name, origin)) = self.earlier_import(map)? else { return Ok(None) };
-        let what = match self.open_disks().await?.content {
+        let Some((vm, origin)) = self.earlier_import(map) else { return Ok(None) };
+        let name = vm.name.clone();
+        if vm.paused_import().is_some() {
+            return Ok(None);
+        }
+        if let Some(creation) = vm.creation_task {
+            let TaskId(task) = origin.task.unwrap_or(creation);
+            return Err(ApiError::new(ErrorKind::Conflict, format!("task {task} is creating it as {name}"))
+                .hint(format!("`holdfast task wait {task}` follows that task")));
+        }
+
+        if let Some(error) = self.sign_of_use().await? {
+            let hint = format!(
+                "it was imported as {name} already, and has the same addresses; leave it out with `except`, and run only one of them"
+            );
+            return Err(error.hint(hint));
+        }
+        let mut disks = Vec::new();
+        for disk in &self.description.disks {
+            disks.push(self.open(&disk.source, Reach::All).await?);
+        }
+        let what = match self.content(&disks).await? {
             Some(content) if content == origin.content => return Ok(Some(name)),
             Some(_) => format!("its disks or interfaces have changed since it was imported as {name}"),
             None => format!("it was imported as {name}, and its block devices may have changed since"),
@@ -94,80 +114,126 @@ impl<'a> Described<'a> {
         ))
     }
 
-    fn earlier_import(&self, map: &ClusterMap) -> Result<Option<(String, ImportOrigin)>, ApiError> {
+    fn earlier_import<'m>(&self, map: &'m ClusterMap) -> Option<(&'m Vm, ImportOrigin)> {
         let given = self.candidate.given_name.as_ref();
-        let earlier = map
-            .real_vms()
-            .filter(|vm| given.is_none_or(|name| *name == vm.name))
-            .filter_map(|vm| Some((vm, vm.imported_from.filter(|origin| origin.identity == self.identity)?)));
-        let Some((vm, origin)) = earlier.max_by_key(|(vm, _)| vm.id) else { return Ok(None) };
-        let Some(creation) = vm.creation_task else { return Ok(Some((vm.name.clone(), origin))) };
-        let TaskId(task) = origin.task.unwrap_or(creation);
-        Err(ApiError::new(ErrorKind::Conflict, format!("task {task} is creating it as {}", vm.name))
-            .hint(format!("`holdfast task wait {task}` follows that task")))
+        let earlier =
+            map.real_vms().filter(|vm| given.is_none_or(|name| *name == vm.name)).filter_map(|vm| {
+                Some((&**vm, vm.imported_from.filter(|origin| origin.identity == self.identity)?))
+            });
+        earlier.max_by_key(|(vm, _)| vm.id)
     }
 
-    /// Plans the VM and opens its disks. `row` gets all that is known, even if the VM is then refused.
-    ///
-    /// `row` is the VM's entry in the report of the import.
+    /// Plans the VM and opens its disks. `row` is the VM's entry in the report. It gets all that is known, and every
+    /// obstacle that the source has. Of a VM that runs, only a warm run opens more than the descriptors.
     pub async fn prepare(self, map: &ClusterMap, row: &mut ImportedVm) -> Result<Prepared, ApiError> {
+        let is_warm = self.source.request.warm;
+        let earlier = self.earlier_import(map).map(|(vm, _)| vm);
+        if let Some(vm) = earlier {
+            row.name.clone_from(&vm.name);
+        }
+
         row.source_networks = self.description.interfaces.iter().map(|it| it.network.clone()).collect();
         let plan = self.plan(map, row)?;
         let mut request = creation(&self.source.request, &plan);
-        let mut images = BTreeMap::new();
         row.vm = Some(request.clone());
-        if let Some(error) = &self.candidate.ambiguity {
-            return Err(error.clone());
-        }
+        row.obstacles.extend(self.candidate.ambiguity.clone());
 
-        // Give each disk its source file and its real size, which must agree with the descriptor.
-        let disks = self.open_disks().await?;
-        for (opened, disk) in disks.images.into_iter().zip(&mut request.disks) {
-            let Some((name, image)) = opened else { continue };
-            let size = image.info().size.next_multiple_of(BLOCK_BYTES as u64);
-            if let Some(stated) = disk.size.filter(|stated| stated.abs_diff(size) >= ROUNDING_BYTES) {
-                let what = format!(
-                    "the disk in {name} has {}, but the descriptor states {}",
-                    show(size),
-                    show(stated)
-                );
-                return Err(invalid(what).hint(format!("export it again; if this is the right disk, correct its capacity in the OVF file to {size} bytes")));
+        let in_use = self.sign_of_use().await?;
+        let reach = match (is_warm, &in_use) {
+            (true, _) if self.description.format != Format::Vmx => {
+                return Err(invalid("only a VM on a datastore can be copied while it runs")
+                    .hint("name its VMX file, or omit `warm`")
+                    .field("warm"));
             }
-
-            disk.source = Some(name.clone());
-            disk.size = disk.size.max(Some(size));
-            images.insert(name, Arc::new(image));
-        }
-
-        // A VMX file may leave disk files in its folder unused, and an OVF package may state checksums.
-        if self.description.format == Format::Vmx
-            && let Some(package) = &self.package
-        {
-            let others = package.other_disks(&files_of(&images));
-            if !others.is_empty() {
-                let others = name_some(&others, MAX_NAMES);
-                row.left_out
-                    .insert(0, format!("disk files in its folder that its VMX file does not use: {others}"));
-            }
-        }
-
-        let mut checksums = Vec::new();
-        if self.description.format == Format::Ovf
-            && let Some(package) = &self.package
-        {
-            checksums = package.checksums(files_of(&images)).await?;
-        }
-
-        let origin = ImportOrigin {
-            task: Some(self.task),
-            identity: self.identity,
-            content: disks.content.unwrap_or_default(),
+            (true, _) => Reach::BelowTop,
+            (false, Some(_)) => Reach::Descriptors,
+            (false, None) => Reach::All,
         };
-        let prepared = Prepared { request, origin, images, package: self.package, checksums };
-        let copied = prepared.images.values().map(|image| image.info().read_bytes);
-        row.read_bytes = copied.fold(prepared.checksum_bytes(), u64::saturating_add);
+
+        // A disk with an obstacle stays in the draft as an empty one, so that the other checks can go on.
+        let mut continuation = Continuation::new(map, earlier, is_warm);
+        let mut disks = Vec::new();
+        row.read_bytes = 0;
+        for (slot, (planned, disk)) in (0..).zip(plan.disks.iter().zip(&mut request.disks)) {
+            match self.check_disk(&planned.source, (slot, disk), reach, &mut continuation).await {
+                Ok((opened, read_bytes)) => {
+                    row.read_bytes = row.read_bytes.saturating_add(read_bytes);
+                    disks.push(opened);
+                }
+                Err(error) => {
+                    disk.size = Some(ROUNDING_BYTES);
+                    row.obstacles.push(error);
+                }
+            }
+        }
+
+        // The volume of a disk that could not be checked may well be of use.
+        if disks.len() == plan.disks.len() {
+            row.warnings.extend(continuation.warnings());
+        }
+        row.obstacles.extend(continuation.check_placement(&self.source.request).err());
+        row.is_continued = continuation.keeps_data();
+        if is_warm {
+            check_snapshots(&disks, row);
+        }
+
+        let content = self.content(&disks).await?.unwrap_or_default();
+        let images = disks.into_iter().flatten().map(|(name, image)| (name, Arc::new(image))).collect();
+        let checksums =
+            if row.obstacles.is_empty() { self.check_folder(&images, row).await? } else { Vec::new() };
+
+        let origin = ImportOrigin { task: Some(self.task), identity: self.identity, content };
+        let run = continuation.into_run();
+        let prepared = Prepared { request, origin, run, in_use, images, package: self.package, checksums };
+        row.read_bytes = row.read_bytes.saturating_add(prepared.checksum_bytes());
         row.vm = Some(prepared.request.clone());
         Ok(prepared)
+    }
+
+    /// Opens a disk, and gives its request the source file and the real size, which must agree with the descriptor.
+    /// Returns it with the bytes that remain to be read.
+    async fn check_disk(
+        &self,
+        source: &DiskSource,
+        (slot, disk): (u8, &mut CreateDisk),
+        reach: Reach,
+        continuation: &mut Continuation<'_>,
+    ) -> Result<(Option<OpenDisk>, u64), ApiError> {
+        let Some((name, image)) = self.open(source, reach).await? else { return Ok((None, 0)) };
+        let size = image.info().size.next_multiple_of(BLOCK_BYTES as u64);
+        if let Some(stated) = disk.size.filter(|stated| stated.abs_diff(size) >= ROUNDING_BYTES) {
+            let what =
+                format!("the disk in {name} has {}, but the descriptor states {}", show(size), show(stated));
+            return Err(invalid(what).hint(format!("export it again; if this is the right disk, correct its capacity in the OVF file to {size} bytes")));
+        }
+
+        let size = size.max(disk.size.unwrap_or_default());
+        let copied = continuation.find(size, &image.layers());
+        let read_bytes = image.read_bytes(&copied).await?;
+        continuation.keep(slot, size, &image.layers());
+        disk.source = Some(name.clone());
+        disk.size = Some(size);
+        Ok((Some((name, image)), read_bytes))
+    }
+
+    /// Notes the disk files that a VMX file leaves unused in its folder. Returns the checksums that an OVF package states.
+    async fn check_folder(
+        &self,
+        images: &BTreeMap<String, Arc<ImageFile>>,
+        row: &mut ImportedVm,
+    ) -> Result<Vec<(Entry, Checksum)>, ApiError> {
+        let Some(package) = &self.package else { return Ok(Vec::new()) };
+        if self.description.format == Format::Ovf {
+            return package.checksums(files_of(images)).await;
+        }
+
+        let others = package.other_disks(&files_of(images));
+        if !others.is_empty() {
+            let others = name_some(&others, MAX_NAMES);
+            row.left_out
+                .insert(0, format!("disk files in its folder that its VMX file does not use: {others}"));
+        }
+        Ok(Vec::new())
     }
 
     /// Gives `row` the hardware and the advice even while a name or a network is still to be chosen.
@@ -177,7 +243,7 @@ impl<'a> Described<'a> {
     fn plan(&self, map: &ClusterMap, row: &mut ImportedVm) -> Result<Plan, ApiError> {
         let request = &self.source.request;
         let mut choices = Choices {
-            name: Some(self.candidate.row.name.clone()).filter(|name| !name.is_empty()),
+            name: Some(row.name.clone()).filter(|name| !name.is_empty()),
             networks: request.networks.clone(),
             networks_in_order: request.interface_networks.clone(),
             settings: request.settings.clone(),
@@ -210,28 +276,32 @@ impl<'a> Described<'a> {
         plan.map_err(refused)
     }
 
-    /// Fails for a VM that is in use.
-    async fn open_disks(&self) -> Result<Disks, ApiError> {
-        if let Some(package) = &self.package {
-            package.folder.list().await?;
+    /// Returns the error that says why the VM counts as running or suspended, if it does.
+    async fn sign_of_use(&self) -> Result<Option<ApiError>, ApiError> {
+        let Some(package) = &self.package else { return Ok(None) };
+        match package.folder.list().await {
+            Err(error) if &*error.code == SOURCE_IN_USE => Ok(Some(error)),
+            listed => listed.map(|_| None),
         }
-        let mut images = Vec::new();
+    }
+
+    /// Returns a digest of the lengths and times of the disks' files, and of the interfaces. Returns `None` if a change
+    /// would not show.
+    async fn content(&self, disks: &[Option<OpenDisk>]) -> Result<Option<u64>, ApiError> {
         let mut stamps = Vec::new();
-        for disk in &self.description.disks {
-            let opened = self.open(&disk.source).await?;
-            stamps.push(match &opened {
+        for disk in disks {
+            stamps.push(match disk {
                 Some((_, image)) => image.stamps().await?,
                 None => Some(Vec::new()),
             });
-            images.push(opened);
         }
         // The descriptor's own time does not count, because operators disconnect the original's adapters.
         let macs = Vec::from_iter(self.description.interfaces.iter().map(|it| it.mac));
-        Ok(Disks { images, content: stamps.iter().all(Option::is_some).then(|| digest(&(&stamps, macs))) })
+        Ok(stamps.iter().all(Option::is_some).then(|| digest(&(&stamps, macs))))
     }
 
-    /// Returns a disk with the name of its file, or `None` for an empty disk.
-    async fn open(&self, disk: &DiskSource) -> Result<Option<(String, ImageFile)>, ApiError> {
+    /// Returns `None` for an empty disk.
+    async fn open(&self, disk: &DiskSource, reach: Reach) -> Result<Option<OpenDisk>, ApiError> {
         let Source { shared, caller, .. } = self.source;
         let package = || self.package.as_ref().ok_or_else(|| invalid("the disks have no folder"));
         let (name, format) = match disk {
@@ -247,9 +317,30 @@ impl<'a> Described<'a> {
                 (file.name.as_str(), file.format)
             }
         };
-        let folder = package()?.folder.clone();
-        Ok(Some((name.into(), ImageFile::in_folder(folder, name, format).await?)))
+        let folder = if reach == Reach::All { &package()?.folder } else { &package()?.live_folder };
+        Ok(Some((name.into(), ImageFile::in_folder(folder.clone(), name, format, reach).await?)))
     }
+}
+
+/// Reports the disks of which a warm run can copy nothing. They are an obstacle if the VM has no others.
+fn check_snapshots(disks: &[Option<OpenDisk>], row: &mut ImportedVm) {
+    let (bare, layered): (Vec<_>, Vec<_>) =
+        disks.iter().flatten().partition(|(_, image)| image.layers().len() < 2);
+    if layered.is_empty() && !bare.is_empty() {
+        let error =
+            ApiError::new(ErrorKind::Refused, "it has no snapshot, so all of its data may still change");
+        row.obstacles.push(
+            error.hint("take a snapshot in vSphere, and repeat the command; or omit `warm` when it is off"),
+        );
+        return;
+    }
+    row.warnings.extend(bare.iter().map(|(name, image)| {
+        format!(
+            "The disk {} has no snapshot, perhaps because it is independent. The last run reads up to {} of it.",
+            holdfast_import::printable(name),
+            show(image.info().size)
+        )
+    }));
 }
 
 fn files_of(images: &BTreeMap<String, Arc<ImageFile>>) -> Vec<String> {
@@ -331,27 +422,28 @@ impl Prepared {
         Ok(())
     }
 
-    /// Measures the bytes per second at which the largest file is read. Returns `None` for a block device.
-    pub async fn read_rate(&self, source: &Source) -> Option<f64> {
+    /// Measures the bytes per second at which the largest file is read, with at most `limit` bytes. Returns `None` for a
+    /// block device.
+    pub async fn read_rate(&self, source: &Source, limit: u64) -> Option<f64> {
         if let Some(package) = &self.package {
             let files = files_of(&self.images);
             let largest = files.iter().flat_map(|name| package.entry(name)).max_by_key(|file| file.length)?;
-            return sample(&*package.folder, largest).await;
+            return sample(&*package.folder, largest, limit).await;
         }
-        let (path, _) = self.images.iter().max_by_key(|(_, image)| image.info().read_bytes)?;
+        let (path, _) = self.images.iter().max_by_key(|(_, image)| image.info().size)?;
         let (path, _) = source.resolve(path).await.ok()?;
         let (place, name) = split(&path);
         let folder = source.folder(place).await.ok()?;
         let file = folder.list().await.ok()?.into_iter().find(|entry| entry.name == name)?;
-        sample(&*folder, &file).await
+        sample(&*folder, &file, limit).await
     }
 }
 
-async fn sample(folder: &dyn Folder, file: &Entry) -> Option<f64> {
+async fn sample(folder: &dyn Folder, file: &Entry, limit: u64) -> Option<f64> {
     // Holes would be read faster than data.
     let ranges = folder.data_ranges(&file.name).await.ok()?.unwrap_or_default();
     let range = ranges.into_iter().max_by_key(|range| range.end - range.start).unwrap_or(0..file.length);
-    let range = range.start..range.end.min(range.start + SAMPLE_BYTES);
+    let range = range.start..range.end.min(range.start + SAMPLE_BYTES.min(limit));
     let mut pieces = pieces(folder, &file.name, range);
     let start = Instant::now();
     let mut bytes = 0;

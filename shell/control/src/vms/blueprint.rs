@@ -141,6 +141,7 @@ impl Blueprint {
             image: _,
             created: _,
             creation_task: _,
+            unfinished_import: _,
             is_temporary: _,
             is_rehearsal: _,
             tagged: _,

@@ -101,7 +101,8 @@ pub fn vm(
         interfaces: vm.spec.interfaces.iter().map(|it| show_interface(it)).collect(),
         pending_config: vm.pending_config.clone(),
         upgrade_hardware: vm.upgrades_hardware,
-        task: vm.creation_task.map(|task| task.0),
+        task: vm.creation_task.filter(|_| vm.paused_import().is_none()).map(|task| task.0),
+        imported_bytes: map.imported_bytes(vm),
         starts_on: starts_on.map(|host_id| host_id.0),
         start_failed: matches!(state, VmState::Pending | VmState::Starting) && has_failed_to_start(vm),
         migration_target: vm
@@ -193,6 +194,12 @@ fn state(
     clock: UnixSeconds,
     has_majority: bool,
 ) -> (VmState, Option<String>) {
+    if vm.paused_import().is_some() {
+        let copied = holdfast_types::Size(map.imported_bytes(vm).unwrap_or_default());
+        let reason =
+            format!("its import has copied {copied}; `holdfast vm import` without --warm copies the rest");
+        return (VmState::Unfinished, Some(reason));
+    }
     if let Some(task) = vm.creation_task {
         return (VmState::Creating, Some(format!("task {} is creating its disks", task.0)));
     }

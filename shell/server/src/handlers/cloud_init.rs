@@ -6,7 +6,7 @@ use crate::routes::Routes;
 use holdfast_api::cloud_init::{CLOUD_INIT, SET_CLOUD_INIT, USER_DATA, UserData, UserDataKind, VmCloudInit};
 use holdfast_api::vms::CloudInit;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, CommandError, SingleResult, USER_NETWORK, Vm};
+use holdfast_cluster::{ClusterMap, SingleResult, USER_NETWORK, Vm};
 use holdfast_control::images::seeds;
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::unix_seconds;
@@ -108,9 +108,7 @@ impl Context {
     async fn seed_of(&self, vm: &Vm) -> Result<Option<Seed>, ApiError> {
         match vm.seed() {
             None => Ok(None),
-            Some(_) if vm.creation_task.is_some() => {
-                Err(rejected(CommandError::VmUnfinished { name: vm.name.clone() }))
-            }
+            Some(_) if vm.creation_task.is_some() => Err(rejected(vm.unfinished_error())),
             Some(disk) => seeds::read(&self.shared, disk.volume).await,
         }
     }

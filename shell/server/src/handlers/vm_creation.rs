@@ -8,10 +8,10 @@ use holdfast_api::tasks::Task;
 use holdfast_api::vms::{CreateDisk, CreateInterface, CreateVm};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DEFAULT_POOL, ImportOrigin, Interface, Labels, TaskCommand, TaskId,
-    Template, USER_NETWORK,
+    ClusterMap, Command, CommandResult, DEFAULT_POOL, Interface, Labels, TaskCommand, TaskId, Template,
+    USER_NETWORK,
 };
-use holdfast_control::images::allocation;
+use holdfast_control::images::allocation::{self, Estimate};
 use holdfast_control::images::sources::{RequestSources, SourceInfo, disk_key};
 use holdfast_control::imports::Prepared;
 use holdfast_control::unix_seconds;
@@ -48,8 +48,7 @@ impl Context {
         let mut sources = RequestSources::new(&self.shared, &self.services.offers, self.caller());
         sources.opened = import.map(|it| &it.images);
         let dropped_login = request.cloud_init.as_ref().and_then(dropped_login);
-        let request =
-            self.translate_creation(&map, request, owner, import.map(|it| it.origin), &mut sources).await?;
+        let request = self.translate_creation(&map, request, owner, import, &mut sources).await?;
 
         let mut origins = Vec::new();
         for volume in vm_requests::volumes_to_clone(&map, &request).map_err(|why| explain(&map, why))? {
@@ -58,10 +57,13 @@ impl Context {
         let created = self.propose_creation(&request, &origins).await?;
 
         // A dry run also checks that the data of the source files would fit.
+        let mut space_doubt = None;
         if self.caller().dry_run {
             let map = self.newest_map().await;
             let vm = self.find_vm(&map, &request.name)?;
-            let need = allocation::space_for_files(&self.shared, &map, vm, &sources).await?;
+            let Estimate { need, doubt } =
+                allocation::space_for_files(&self.shared, &map, vm, &sources).await?;
+            space_doubt = doubt;
             // The plan of an import keeps the space, so that its later VMs cannot count on it.
             let task = request.imported_from.and_then(|it| it.task).unwrap_or(TaskId(map.last_task));
             self.propose(Command::Task(TaskCommand::ClaimSpace { task, need })).await?;
@@ -76,6 +78,12 @@ impl Context {
         warnings.extend(after.vm_named(&request.name).into_iter().flat_map(|vm| rule_conflicts(&after, vm)));
         warnings.extend(reduced_copies_warning(&after, &request.name).filter(|_| request.copies.is_none()));
         warnings.extend(dropped_login);
+        warnings.extend(space_doubt.map(|shortage| {
+            format!(
+                "The data may not fit: the copy {shortage}. Unused parts of a disk take no space, but only the copy finds \
+                 them. It stops if the space runs out."
+            )
+        }));
         Ok(Task { warnings, ..task? })
     }
 
@@ -85,9 +93,10 @@ impl Context {
         map: &ClusterMap,
         request: CreateVm,
         owner: Option<TaskId>,
-        imported_from: Option<ImportOrigin>,
+        import: Option<&Prepared>,
         sources: &mut RequestSources<'_>,
     ) -> Result<Creation, ApiError> {
+        let imported_from = import.map(|it| it.origin);
         check_block_size(&request.settings)?;
         let uuid = request.uuid.as_deref().map(parse_uuid).transpose()?.unwrap_or_else(new_uuid);
         let template = vm_requests::template_named(map, request.image.as_deref());
@@ -124,6 +133,7 @@ impl Context {
             overcommit: request.overcommit,
             owner,
             imported_from,
+            import_run: import.and_then(|it| it.run.clone()),
             task: self.new_task(map, String::new()),
             uefi_bytes,
             now: unix_seconds(),

@@ -61,6 +61,9 @@ fn details(found: &ImportedVm) -> String {
         }
     }
 
+    if found.is_continued {
+        rows.push(("earlier", "the data of an earlier run is kept".into()));
+    }
     rows.push(("result", state(found)));
     rows.retain(|(_, value)| !value.is_empty());
     output::fields(10, &rows)
@@ -167,7 +170,18 @@ fn summary(vms: &[ImportedVm]) -> Option<String> {
         lines
             .push(format!("Nothing was started. Keep the original off, and run `holdfast vm start {name}`."));
     }
+    if !in_state(ImportState::AwaitsLastRun).is_empty() {
+        let next =
+            "Keep the snapshots. To finish, shut the original down, and repeat the command without --warm.";
+        lines.push(format!("The copy cannot start yet. {next}"));
+    }
     (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
+/// Returns all obstacles of a refused VM, or the error of one that has failed.
+fn obstacles(vm: &ImportedVm) -> Vec<String> {
+    let all = if vm.obstacles.is_empty() { vm.error.as_slice() } else { &vm.obstacles };
+    all.iter().map(ToString::to_string).collect()
 }
 
 /// Renders the report. The most important parts come last, where a terminal still shows them.
@@ -181,13 +195,15 @@ pub fn text(vms: &[ImportedVm]) -> String {
         section("Changed", vms, |vm| vm.changed.clone()),
         section("Port filter", vms, |vm| vm.filtered.clone()),
         section(prepare, vms, |vm| vm.preparations.clone()),
+        section("Warnings", vms, |vm| vm.warnings.clone()),
     ];
     match vms {
         [only] => parts.insert(0, Some(details(only))),
-        _ => parts.extend([
-            Some(table(vms)),
-            section("Obstacles", vms, |vm| vm.error.iter().map(ToString::to_string).collect()),
-        ]),
+        _ => parts.push(Some(table(vms))),
+    }
+    // The only obstacle of the only VM is the command's error.
+    if !matches!(vms, [only] if only.obstacles.len() <= 1) {
+        parts.push(section("Obstacles", vms, obstacles));
     }
     Vec::from_iter(parts.into_iter().chain([summary(vms)]).flatten()).join("\n\n")
 }

@@ -20,6 +20,8 @@ pub(super) fn follow_salvage(map: &mut ClusterMap, volume: VolumeId, goes_back: 
         vm.make_mut().renew_generation_id(map.version + 1);
     }
 
+    crate::vms::imports::forget_progress(map, volume);
+
     // This comes last, because a failed task deletes the volume that it was creating.
     end_tasks(map, volume, &changed, now);
 }

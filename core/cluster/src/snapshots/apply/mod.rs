@@ -140,11 +140,10 @@ fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> R
     let is_busy = |vm: &crate::Vm| vm.creation_task.is_some() || vm.migration.is_some();
     let has_volume = |vm: &crate::Vm| vm.spec.volumes().any(|id| id == volume.id);
     if let Some(vm) = map.vms.values().find(|vm| is_busy(vm) && has_volume(vm)) {
-        let name = vm.name.clone();
         if vm.migration.is_some() {
-            return Err(CommandError::VmMigrates { name });
+            return Err(CommandError::VmMigrates { name: vm.name.clone() });
         }
-        return Err(CommandError::VmUnfinished { name });
+        return Err(vm.unfinished_error());
     }
 
     let mut unfinished = map.images.values().filter(|image| image.creation_task.is_some());

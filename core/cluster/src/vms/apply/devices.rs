@@ -25,6 +25,10 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     let vm = find(map, id)?;
     let wanted = vm.settings_at_start().patched(&change.settings);
     check_settings(map, &wanted)?;
+    // The next run of an import takes the settings from the source again.
+    if vm.awaits_last_run() && wanted != *vm.settings_at_start() {
+        return Err(vm.unfinished_error());
+    }
 
     // Changes of the devices need a VM that may be reconfigured now. A first switch to UEFI adds a volume for its
     // variables.
@@ -169,7 +173,7 @@ fn find_reconfigurable(map: &ClusterMap, id: VmId) -> Result<&Growing<Vm>, Comma
     let vm = find(map, id)?;
     vm.spec.volumes().try_for_each(|volume| rollback::check_none(map, volume))?;
     match (vm.creation_task, vm.migration) {
-        (Some(_), _) => Err(CommandError::VmUnfinished { name: vm.name.clone() }),
+        (Some(_), _) => Err(vm.unfinished_error()),
         (_, Some(_)) => Err(CommandError::VmMigrates { name: vm.name.clone() }),
         _ => Ok(vm),
     }

@@ -9,6 +9,7 @@ pub(crate) mod migration;
 mod naming;
 pub(crate) mod order;
 
+use super::imports;
 use crate::apply::{Changed, Outcome, check_limit, check_text};
 use crate::snapshots::apply::rollback;
 use crate::volumes::{self, NewVolume};
@@ -23,11 +24,26 @@ use alloc::vec::Vec;
 use holdfast_types::{DiskRole, Generation, Growing, HostId, ProcessId, SnapshotId, VmId, VolumeId};
 
 pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
-    if let Some(vm) = map.vms.values().find(|vm| vm.clashes_with(new.uuid, new.history())) {
-        if (vm.uuid, vm.history) != (new.uuid, new.history()) {
-            return Err(CommandError::UuidTaken { name: vm.name.clone() });
-        }
+    // A VM that continues an import keeps its earlier history, so its origin tells a retry.
+    let is_retry = |vm: &&Growing<Vm>| {
+        let is_same_run = new.import_run.is_some() && vm.imported_from == new.imported_from;
+        vm.uuid == new.uuid && (vm.history == new.history() || is_same_run)
+    };
+    if let Some(vm) = map.vms.values().find(is_retry) {
         return Ok((SingleResult::Vm(vm.id), Changed::No));
+    }
+
+    let old = imports::predecessor(map, new)?;
+    let before = map.clone();
+    if let Some(old) = &old {
+        imports::make_way(map, old, new);
+    }
+    check_new(map, new).and_then(|()| make(map, new, old.as_deref())).inspect_err(|_| *map = before)
+}
+
+fn check_new(map: &mut ClusterMap, new: &NewVm) -> Result<(), CommandError> {
+    if let Some(vm) = map.vms.values().find(|vm| vm.clashes_with(new.uuid, new.history())) {
+        return Err(CommandError::UuidTaken { name: vm.name.clone() });
     }
 
     let has_other_vms = new.checked_after.is_some_and(|last| last != map.last_vm);
@@ -45,25 +61,27 @@ pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     order::check_limits(&new.start_order)?;
     let mut bridged = new.spec.interfaces.iter().filter(|interface| interface.is_bridged());
     bridged.try_for_each(|interface| networks::check_exists(map, &interface.network))?;
-    devices::check_macs_are_free(map, &new.spec.interfaces)?;
-
-    let before = map.clone();
-    make(map, new).inspect_err(|_| *map = before)
+    devices::check_macs_are_free(map, &new.spec.interfaces)
 }
 
-/// Adds the VM `new` and its volumes to the map. A disk's slot is its place on the guest's bus.
-fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
+/// Adds the VM `new` and its volumes to the map. A disk's slot is its place on the guest's bus. `old` is the
+/// unfinished import whose place the VM takes.
+fn make(map: &mut ClusterMap, new: &NewVm, old: Option<&Vm>) -> Outcome {
     let mut spec = new.spec.clone();
     let VmSpec { settings, disks, interfaces, uefi_variables, .. } = spec.make_mut();
     devices::assign_slots(interfaces);
 
     // Successive VMs take the suggested hosts in turn. The volumes are placed near the chosen one.
-    let first_host = new.hosts.get(map.last_vm as usize % new.hosts.len().max(1)).copied();
+    let suggested = new.hosts.get(map.last_vm as usize % new.hosts.len().max(1)).copied();
+    let first_host = old.map_or(suggested, |old| old.first_host);
     let mut uefi_source = None;
     for disk in &new.disks {
         let NewDisk { role, read_only, bus, slot, content, .. } = NewDisk::clone(disk);
         let origin = if let Some(DiskContent::Clone(origin)) = content { Some(origin) } else { None };
-        let volume = create_derived_volume(map, &new.name, disk, origin, first_host, new.created)?;
+        let volume = match new.import_run.as_ref().zip(slot).and_then(|(run, slot)| run.kept.get(&slot)) {
+            Some(kept) => *kept,
+            None => create_derived_volume(map, &new.name, disk, origin, first_host, new.created)?,
+        };
         if role == DiskRole::Uefi {
             *uefi_variables = Some(volume);
             if let Some(DiskContent::Image(source)) = content.filter(|_| map.format >= crate::Format::V0_2) {
@@ -83,7 +101,7 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     settings.make_mut().tpm &= uefi_variables.is_some();
 
     // If a task has yet to fill the disks, only that task may write to them.
-    let id = VmId(map.last_vm + 1);
+    let id = old.map_or(VmId(map.last_vm + 1), |old| old.id);
     let creation_task = new
         .task
         .as_ref()
@@ -92,7 +110,7 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     if creation_task.is_some() {
         spec.volumes().for_each(|volume| reserve_for_task(map, volume));
     }
-    map.last_vm = id.0;
+    map.last_vm = map.last_vm.max(id.0);
 
     // The CPU baselines that deleted VMs have left do not bind the only VM of a cluster.
     if map.vms.is_empty() {
@@ -117,6 +135,9 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         ..Vm::default()
     };
 
+    if let Some(run) = &new.import_run {
+        imports::begin_run(&mut vm, run, old);
+    }
     order::admit(map, &mut vm);
     vm.renew_generation_id(map.version + 1);
     map.vms.insert(id, vm.into());
@@ -201,6 +222,9 @@ pub(crate) fn set_desired_state(
     now: UnixSeconds,
 ) -> Outcome {
     let vm = find(map, id)?;
+    if wanted == DesiredState::Running && vm.awaits_last_run() {
+        return Err(vm.unfinished_error());
+    }
     // Turn a shutdown request into `Stopped` if the VM is not running, because there is no guest to shut
     // down.
     let wanted =

@@ -9,6 +9,7 @@ mod creators;
 mod deletion;
 mod devices;
 mod encoding;
+mod imports;
 mod migration;
 mod networks;
 mod people;

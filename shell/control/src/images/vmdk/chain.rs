@@ -1,5 +1,6 @@
 //! Follows a descriptor to its extents and parents. It reads only files that the folder lists.
 
+use super::Layer;
 use super::extent::{Content, Extent, Sparse};
 use crate::images::folder::{Entry, Folder, MAX_READ_BYTES};
 use crate::system::path_job::{DISK_REFUSED, refused};
@@ -27,6 +28,16 @@ pub(in crate::images) enum Named {
     AsRaw,
     /// A person has picked the file.
     Alone,
+}
+
+/// The part of a disk that is opened. A running VM writes its newest layer, and ESXi may lock the others too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    All,
+    /// All layers but the newest, for a warm run.
+    BelowTop,
+    /// No data, so the disk can be checked but not copied.
+    Descriptors,
 }
 
 /// A folder with its entries at one moment.
@@ -106,12 +117,16 @@ impl Files {
         &self,
         name: &str,
         named: Named,
-    ) -> Result<(Vec<Vec<Extent>>, Vec<Entry>), ApiError> {
+        reach: Reach,
+    ) -> Result<(Vec<Layer>, Vec<Entry>), ApiError> {
         let mut file = self.find(name, "the VM")?;
         if named == Named::AsRaw {
             need(file.length.max(1).next_multiple_of(SECTOR), file.length).map_err(|e| refused(name, e))?;
             let content = Content::Flat { file: file.clone(), offset: 0 };
-            return Ok((vec![vec![Extent { range: 0..file.length, content }]], vec![file.clone()]));
+            return Ok((
+                vec![Layer::new(0, vec![Extent { range: 0..file.length, content }])],
+                vec![file.clone()],
+            ));
         }
 
         let mut layers = Vec::new();
@@ -121,7 +136,9 @@ impl Files {
         used.add_once(file)?;
 
         loop {
-            layers.push(self.layer(file, &descriptor, &mut used).await?);
+            let is_opened = reach == Reach::All || (reach == Reach::BelowTop && !layers.is_empty());
+            layers
+                .push(Layer::new(descriptor.cid, self.layer(file, &descriptor, is_opened, &mut used).await?));
             let Some(parent) = &descriptor.parent else { break };
             let parent = self.find(&parent.file, &file.name)?;
             used.add_once(parent)?;
@@ -250,6 +267,7 @@ impl Files {
         &self,
         by: &Entry,
         descriptor: &Descriptor,
+        is_opened: bool,
         used: &mut Used,
     ) -> Result<Vec<Extent>, ApiError> {
         let cut = (!descriptor.is_complete).then_some(DiskError::EndMissing("disk database"));
@@ -274,8 +292,9 @@ impl Files {
                         let found = file.length;
                         return Err(refused(&file.name, DiskError::Size { by, expected, found }));
                     }
+                    need(offset + extent.bytes, file.length).map_err(|error| refused(&file.name, error))?;
                     used.files.insert(file.name.clone(), file.clone());
-                    Content::Flat { file, offset }
+                    if is_opened { Content::Flat { file, offset } } else { Content::Unopened(file) }
                 }
                 ExtentKind::Sparse => {
                     let file = self.find(&extent.file, &by.name)?;
@@ -283,7 +302,10 @@ impl Files {
                     if file != by {
                         used.add_once(file)?;
                     }
-                    Content::Sparse(self.sparse(file, extent.bytes, &by.name, used).await?)
+                    match is_opened {
+                        true => Content::Sparse(self.sparse(file, extent.bytes, &by.name, used).await?),
+                        false => Content::Unopened(file.clone()),
+                    }
                 }
             };
 

@@ -1,6 +1,6 @@
 //! Reads one extent of a VMware disk.
 
-use super::{CHUNK, Chunks, Files, overlap, within};
+use super::{CHUNK, Files, Survey, overlap, within};
 use crate::images::folder::Entry;
 use crate::system::path_job::refused;
 use flate2::{Decompress, FlushDecompress, Status};
@@ -28,8 +28,13 @@ pub(super) struct Extent {
 /// The source of an extent's data.
 pub(super) enum Content {
     Zeros,
-    Flat { file: Entry, offset: u64 },
+    Flat {
+        file: Entry,
+        offset: u64,
+    },
     Sparse(Sparse),
+    /// A file that a running VM may have locked, and whose content is not needed yet.
+    Unopened(Entry),
 }
 
 /// An open sparse file.
@@ -43,55 +48,82 @@ pub(super) struct Sparse {
 type Batch = (Range<u64>, Vec<(Range<u64>, Piece)>);
 
 impl Extent {
-    /// Checks that the file has all its data, and notes where the data belongs. Returns the number of bytes to read.
-    pub(super) async fn survey(&self, files: &Files, chunks: &mut Chunks) -> Result<u64, ApiError> {
+    pub(super) fn file(&self) -> Option<&Entry> {
+        match &self.content {
+            Content::Zeros => None,
+            Content::Flat { file, .. } | Content::Sparse(Sparse { file, .. }) | Content::Unopened(file) => {
+                Some(file)
+            }
+        }
+    }
+
+    /// Checks that the file has all its data, and adds to `survey` where the data belongs.
+    pub(super) async fn survey(&self, files: &Files, survey: &mut Survey) -> Result<(), ApiError> {
         let start = self.range.start;
         let size = self.range.end - self.range.start;
+        let is_sparse = matches!(self.content, Content::Sparse(_));
         let mut bytes = 0;
 
-        // Notes a range with data, which is given relative to the start of this extent.
-        let mut note = |part: Range<u64>| {
+        // Notes a range, which is given relative to the start of this extent.
+        let mut note = |part: Range<u64>, has_data: bool| {
             let part = overlap(&part, &(0..size));
-            if !part.is_empty() {
-                chunks.add(start + part.start..start + part.end);
+            let place = start + part.start..start + part.end;
+            if part.is_empty() {
+                return;
+            }
+            survey.changed.add(place.clone());
+            if has_data {
+                survey.stored.add(place.clone());
                 bytes += part.end - part.start;
+            }
+            if has_data && is_sparse {
+                survey.listed.add(place);
             }
         };
 
-        let file = match &self.content {
-            Content::Zeros => return Ok(0),
+        match &self.content {
+            Content::Zeros => note(0..size, false),
+            // The place of the data is unknown, but it is no more than the file.
+            Content::Unopened(file) => note(0..file.length, true),
             Content::Flat { file, offset } => {
+                note(0..size, false);
                 match files.folder.data_ranges(&file.name).await? {
-                    None => note(0..size),
+                    None => note(0..size, true),
                     Some(ranges) => ranges.iter().for_each(|it| {
-                        note(it.start.saturating_sub(*offset)..it.end.saturating_sub(*offset))
+                        note(it.start.saturating_sub(*offset)..it.end.saturating_sub(*offset), true)
                     }),
                 }
                 // A running VM's lock on ESXi shows only when the file is read.
                 files.read(file, (offset + size).saturating_sub(SECTOR)..offset + size).await?;
-                file
             }
             Content::Sparse(sparse) => {
                 let listed = sparse.survey(files, size, note).await?;
                 sparse.check_redundant_tables(files, size, listed).await?;
-                &sparse.file
             }
-        };
+        }
 
-        Ok(bytes.min(file.length))
+        survey.read_bytes += bytes.min(self.file().map_or(0, |file| file.length));
+        Ok(())
     }
 
-    /// Writes the extent's data from its byte `start` over `data`. The parts that come from the parent stay unchanged.
-    pub(super) async fn read(&self, files: &Files, start: u64, data: &mut [u8]) -> Result<(), ApiError> {
-        let end = start + data.len() as u64;
+    /// Reads the extent's data from its byte `start` into `data`. Returns the ranges of the extent that it has filled. The
+    /// others come from the parent.
+    pub(super) async fn read(
+        &self,
+        files: &Files,
+        start: u64,
+        data: &mut [u8],
+    ) -> Result<Vec<Range<u64>>, ApiError> {
+        let range = start..start + data.len() as u64;
         match &self.content {
             Content::Zeros => data.fill(0),
             Content::Flat { file, offset } => {
-                data.copy_from_slice(&files.read(file, offset + start..offset + end).await?)
+                data.copy_from_slice(&files.read(file, offset + range.start..offset + range.end).await?)
             }
-            Content::Sparse(sparse) => sparse.read(files, start..end, data).await?,
+            Content::Sparse(sparse) => return sparse.read(files, range, data).await,
+            Content::Unopened(file) => return Err(refused(&file.name, DiskError::InUse)),
         }
-        Ok(())
+        Ok(Vec::from([range]))
     }
 }
 
@@ -106,7 +138,8 @@ impl Sparse {
     /// Fails if the second copy of the tables lists more than `listed` bytes. A zeroed table looks like an empty one.
     async fn check_redundant_tables(&self, files: &Files, size: u64, listed: u64) -> Result<(), ApiError> {
         let Some(header) = self.header.redundant() else { return Ok(()) };
-        let second = async { Self::open(files, &self.file, header).await?.survey(files, size, drop).await };
+        let second =
+            async { Self::open(files, &self.file, header).await?.survey(files, size, |_, _| {}).await };
         match second.await {
             Ok(bytes) if bytes > listed => Err(self.refused(DiskError::Damaged("grain table"))),
             // Damage to the second copy does not affect the disk.
@@ -152,12 +185,12 @@ impl Sparse {
         }
     }
 
-    /// Notes the ranges with data. Returns the number of bytes that do not come from the parent.
+    /// Notes each range that the file has, and whether it has data or zeros. Returns the number of bytes that do not come from the parent.
     async fn survey(
         &self,
         files: &Files,
         size: u64,
-        mut note: impl FnMut(Range<u64>),
+        mut note: impl FnMut(Range<u64>, bool),
     ) -> Result<u64, ApiError> {
         let mut listed = 0;
         let tables = self.tables(0..size).map(|(table, range)| self.pieces(files, table, range));
@@ -167,11 +200,11 @@ impl Sparse {
             for Piece { range, stored } in pieces {
                 listed += range.end - range.start;
                 end = end.max(match stored {
-                    Stored::Zeros => continue,
+                    Stored::Zeros => 0,
                     Stored::Plain(at) => at + (range.end - range.start),
                     Stored::Compressed(at) => at,
                 });
-                note(range);
+                note(range, !matches!(stored, Stored::Zeros));
             }
         }
 
@@ -184,14 +217,21 @@ impl Sparse {
         Ok(listed)
     }
 
-    /// Reads `range` of the extent into `data`, which has the same length. The parts that come from the parent stay
-    /// unchanged. `range` and each piece's range are relative to the start of the extent, and `data` begins at
+    /// Reads `range` of the extent into `data`, which has the same length. Returns the parts that do not come from the
+    /// parent. `range` and each piece's range are relative to the start of the extent, and `data` begins at
     /// `range.start`. A place is a range of the file, and is relative to the start of the file. A piece consists of whole
     /// grains, which are the file's units of storage, so it may reach beyond `range`.
-    async fn read(&self, files: &Files, range: Range<u64>, data: &mut [u8]) -> Result<(), ApiError> {
+    async fn read(
+        &self,
+        files: &Files,
+        range: Range<u64>,
+        data: &mut [u8],
+    ) -> Result<Vec<Range<u64>>, ApiError> {
+        let mut filled = Vec::new();
         let mut wanted = Vec::new();
         for (table, part) in self.tables(range.clone()) {
             for piece in self.pieces(files, table, part).await? {
+                filled.push(overlap(&piece.range, &range));
                 match piece.stored {
                     Stored::Zeros => data[within(&overlap(&piece.range, &range), range.start)].fill(0),
                     Stored::Plain(at) => wanted.push((at..at + (piece.range.end - piece.range.start), piece)),
@@ -222,7 +262,7 @@ impl Sparse {
                 data[within(&part, range.start)].copy_from_slice(&content[within(&part, piece.range.start)]);
             }
         }
-        Ok(())
+        Ok(filled)
     }
 
     /// Returns the grain for `range` if it is complete and its checksum is right.

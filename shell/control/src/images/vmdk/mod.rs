@@ -1,35 +1,34 @@
 //! Checks and copies a VMware disk with its extents and snapshots (docs/decisions/0123).
 //!
-//! The disk is read in chunks. The base fills a chunk first, and each snapshot then writes its own data over it.
+//! A disk has layers: its base, and the changes after each snapshot. A copy takes one layer after the other, each in
+//! ascending chunks, so that a layer and a position say how far it is (docs/decisions/0185).
 
 mod chain;
 mod extent;
+mod writer;
 
+pub use chain::Reach;
 pub(super) use chain::{Files, Named};
+pub(super) use writer::Writer;
 
 use super::folder::Entry;
-use crate::system::host_paths::descriptor_path;
 use crate::system::path_job::refused;
 use extent::Extent;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::Checkpoint;
 use holdfast_consensus::blocking;
 use holdfast_import::disk::DiskError;
-use holdfast_nbd_client::{Nbd, TRUSTED_SOCKET};
 use holdfast_types::EXTENT_BYTES;
-use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
-use tokio::sync::{oneshot, watch};
+use std::sync::Arc;
+use tokio::sync::{OnceCell, oneshot, watch};
 
 /// A chunk is the unit in which a volume takes space.
 const CHUNK: u64 = EXTENT_BYTES as u64;
-const CHUNKS_IN_FLIGHT: usize = 8;
-/// The shortest run of zeros that is not written. Shorter ones would cost more requests than they save.
-static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
+/// A chunk of a snapshot may have only a few small blocks, so many are needed to cover the round trips.
+const CHUNKS_IN_FLIGHT: usize = 64;
 
 /// A set of chunks, as the words of a bitmap that are not zero.
 #[derive(Default)]
@@ -46,57 +45,24 @@ impl Chunks {
         }
     }
 
-    /// Returns the first byte of each chunk.
-    fn starts(&self) -> impl Iterator<Item = u64> {
-        self.0.iter().flat_map(|(&index, &word)| {
+    /// Adds the chunks of `other` from the byte `start`, which begins a chunk.
+    fn add_from(&mut self, other: &Self, start: u64) {
+        other.starts_from(start).for_each(|start| self.add(start..start + CHUNK));
+    }
+
+    /// Returns the first byte of each chunk that begins at `first` or later.
+    fn starts_from(&self, first: u64) -> impl Iterator<Item = u64> {
+        let all = self.0.iter().flat_map(|(&index, &word)| {
             (0..64).filter(move |bit| (word >> bit) & 1 == 1).map(move |bit| (index * 64 + bit) * CHUNK)
-        })
-    }
-}
-
-/// A disk whose files are complete and belong together.
-pub(super) struct Disk {
-    folder: Files,
-    /// The files of the disk, as they were before the check.
-    pub(super) files: Vec<Entry>,
-    /// The extents of the base, and then those of each snapshot.
-    layers: Vec<Vec<Extent>>,
-    pub(super) size: u64,
-    /// The number of bytes that a copy reads from the files.
-    pub(super) read_bytes: u64,
-    /// The chunks for which a file has data.
-    allocated: Chunks,
-    /// The chunks that have anything but zeros, once all were read.
-    filled: OnceLock<Chunks>,
-}
-
-impl Disk {
-    /// Opens the disk in the file `name`, and checks all its tables.
-    pub(super) async fn open(folder: Files, name: &str, named: Named) -> Result<Arc<Self>, ApiError> {
-        let name = name.to_owned();
-        aside(move || async move {
-            let (layers, files) = folder.chain(&name, named).await?;
-            let mut allocated = Chunks::default();
-            let mut read_bytes = 0;
-            let mut size = 0;
-            for extent in layers.iter().flatten() {
-                read_bytes += extent.survey(&folder, &mut allocated).await?;
-                size = extent.range.end;
-            }
-            Ok(Arc::new(Self { folder, files, layers, size, read_bytes, allocated, filled: OnceLock::new() }))
-        })
-        .await
+        });
+        all.skip_while(move |start| *start < first)
     }
 
-    fn chunks(&self) -> &Chunks {
-        self.filled.get().unwrap_or(&self.allocated)
-    }
-
-    /// Returns the ascending ranges that a copy may write.
-    pub(super) fn ranges(&self) -> Vec<Range<u64>> {
+    /// Returns the chunks as ascending ranges of a disk of `size` bytes.
+    fn ranges(&self, size: u64) -> Vec<Range<u64>> {
         let mut ranges: Vec<Range<u64>> = Vec::new();
-        for start in self.chunks().starts() {
-            let end = (start + CHUNK).min(self.size);
+        for start in self.starts_from(0) {
+            let end = (start + CHUNK).min(size);
             match ranges.last_mut() {
                 Some(last) if last.end == start => last.end = end,
                 _ => ranges.push(start..end),
@@ -104,116 +70,224 @@ impl Disk {
         }
         ranges
     }
+}
 
-    /// Reads the whole disk once, so that [`Self::ranges`] leaves out the zeros.
-    pub(super) async fn find_zeros(self: Arc<Self>) -> Result<(), ApiError> {
-        if self.filled.get().is_some() {
-            return Ok(());
-        }
+/// The base of a disk, or the changes after one snapshot.
+struct Layer {
+    /// The digest of its content ID, and of the names, lengths and times of its data files.
+    digest: u64,
+    extents: Vec<Extent>,
+    /// The result of reading its tables, which only a layer that has yet to be copied needs.
+    survey: OnceCell<Survey>,
+}
+
+impl Layer {
+    fn new(cid: u32, extents: Vec<Extent>) -> Self {
+        let files = Vec::from_iter(extents.iter().map(|extent| (extent.range.end, extent.file())));
+        Self { digest: crate::imports::digest(&(cid, files)), extents, survey: OnceCell::new() }
+    }
+}
+
+/// The places in which a layer has something.
+#[derive(Default)]
+struct Survey {
+    /// The number of bytes that a copy reads from the files.
+    read_bytes: u64,
+    /// The chunks for which a file has data. That of a flat file may be zeros.
+    stored: Chunks,
+    /// The chunks for which the tables of a sparse file list data.
+    listed: Chunks,
+    /// The chunks in which the layer has data, or states that a part reads as zeros.
+    changed: Chunks,
+}
+
+/// The rest of the copy of a layer.
+#[derive(Clone, Copy)]
+pub(super) struct Step {
+    layer: usize,
+    pub(super) start: u64,
+    /// An estimate if the step begins within the layer.
+    pub(super) read_bytes: u64,
+}
+
+/// The ascending ranges of a disk that the rest of a copy writes.
+pub(super) struct Writes {
+    /// The ranges that take no space if they turn out to be zeros, or if the volume has data there already.
+    pub(super) possible: Vec<Range<u64>>,
+    /// The part of `possible` that surely takes space.
+    pub(super) certain: Vec<Range<u64>>,
+}
+
+/// The progress of a [`Step`].
+#[derive(Clone, Copy)]
+pub(super) struct StepProgress {
+    /// The byte of the disk below which the layer is on stable storage.
+    pub(super) position: u64,
+    /// The finished part of the step, from 0 to 1.
+    pub(super) share: f64,
+}
+
+/// A disk whose files belong together.
+pub(super) struct Disk {
+    folder: Files,
+    /// The files of the disk, as they were before the check.
+    pub(super) files: Vec<Entry>,
+    /// The base, and then each snapshot.
+    layers: Vec<Layer>,
+    reach: Reach,
+    pub(super) size: u64,
+}
+
+impl Disk {
+    /// Opens the disk in the file `name`. Its tables are checked by [`Self::steps`].
+    pub(super) async fn open(
+        folder: Files,
+        name: &str,
+        named: Named,
+        reach: Reach,
+    ) -> Result<Arc<Self>, ApiError> {
+        let name = name.to_owned();
         aside(move || async move {
-            let mut filled = Chunks::default();
-            let reads = self.allocated.starts().map(|start| self.read(start));
-            let mut reads = stream::iter(reads).buffer_unordered(CHUNKS_IN_FLIGHT);
-            while let Some((start, data)) = reads.try_next().await? {
-                if !data.chunks(ZEROS.len()).all(|part| ZEROS.starts_with(part)) {
-                    filled.add(start..start + CHUNK);
+            let (layers, files) = folder.chain(&name, named, reach).await?;
+            let size = layers.iter().flat_map(|layer| &layer.extents).last().map_or(0, |it| it.range.end);
+            Ok(Arc::new(Self { folder, files, layers, reach, size }))
+        })
+        .await
+    }
+
+    /// Returns the digest of each layer, from the base upwards.
+    pub(super) fn digests(&self) -> Vec<u64> {
+        self.layers.iter().map(|layer| layer.digest).collect()
+    }
+
+    /// Returns the layers that a copy takes.
+    fn copied_layers(&self) -> &[Layer] {
+        let count = self.layers.len() - usize::from(self.reach == Reach::BelowTop);
+        &self.layers[..count]
+    }
+
+    /// Returns the state of a copy that has reached `position` in `step`.
+    pub(super) fn checkpoint(&self, step: Step, position: u64) -> Checkpoint {
+        Checkpoint { layers: self.digests()[..=step.layer].to_vec(), position }
+    }
+
+    /// Returns the steps that follow `copied`, and checks the tables of their layers.
+    pub(super) async fn steps(self: &Arc<Self>, copied: &Checkpoint) -> Result<Vec<Step>, ApiError> {
+        if !copied.continues_in(&self.digests()) {
+            return Err(refused(self.files.first().map_or("the disk", |it| &it.name), DiskError::Changed));
+        }
+
+        let disk = self.clone();
+        let copied = copied.clone();
+        aside(move || async move {
+            let mut steps = Vec::new();
+            for layer in 0..disk.copied_layers().len() {
+                let Some(start) = copied.start_of(layer, disk.size) else { continue };
+                let survey = disk.survey(layer).await?;
+                let all = survey.stored.starts_from(0).count().max(1) as u128;
+                let rest = survey.stored.starts_from(start).count() as u128;
+                let read_bytes = (u128::from(survey.read_bytes) * rest / all) as u64;
+                steps.push(Step { layer, start, read_bytes });
+            }
+            Ok(steps)
+        })
+        .await
+    }
+
+    async fn survey(&self, layer: usize) -> Result<&Survey, ApiError> {
+        let layer = &self.layers[layer];
+        let read = async {
+            let mut survey = Survey::default();
+            for extent in &layer.extents {
+                extent.survey(&self.folder, &mut survey).await?;
+            }
+            Ok(survey)
+        };
+        layer.survey.get_or_try_init(|| read).await
+    }
+
+    /// Returns the places that a copy writes after `copied`.
+    pub(super) async fn writes(self: &Arc<Self>, copied: &Checkpoint) -> Result<Writes, ApiError> {
+        let steps = self.steps(copied).await?;
+        let is_volume_empty = copied.layers.is_empty();
+        let disk = self.clone();
+        aside(move || async move {
+            let mut possible = Chunks::default();
+            let mut certain = Chunks::default();
+            for step in steps {
+                let survey = disk.survey(step.layer).await?;
+                possible.add_from(&survey.stored, step.start);
+                if is_volume_empty {
+                    certain.add_from(&survey.listed, step.start);
                 }
             }
-            self.filled.get_or_init(|| filled);
+            Ok(Writes { possible: possible.ranges(disk.size), certain: certain.ranges(disk.size) })
+        })
+        .await
+    }
+
+    /// Copies the rest of a layer to a volume that has the layers below it, and publishes the progress.
+    pub(super) async fn copy(
+        self: Arc<Self>,
+        step: Step,
+        writer: Arc<Writer>,
+        progress: watch::Sender<StepProgress>,
+    ) -> Result<(), ApiError> {
+        aside(move || async move {
+            let survey = self.survey(step.layer).await?;
+            // Below the base, the volume reads as zeros already.
+            let chunks = if step.layer == 0 { &survey.stored } else { &survey.changed };
+            let total = chunks.starts_from(step.start).count() as f64;
+
+            // The results come in order, so that each one shows all earlier chunks to be complete.
+            let copies = chunks.starts_from(step.start).map(|start| self.copy_chunk(step, start, &writer));
+            let mut copies = stream::iter(copies).buffered(CHUNKS_IN_FLIGHT);
+            let mut done = 0.0;
+            while let Some(position) = copies.try_next().await? {
+                done += 1.0;
+                progress.send_replace(StepProgress { position, share: done / total });
+            }
             Ok(())
         })
         .await
     }
 
-    /// Copies the disk to an export that reads as zeros. `tell` receives the progress in per cent.
-    pub(super) async fn copy(
-        self: Arc<Self>,
-        vms_dir: PathBuf,
-        export: String,
-        tell: impl Fn(f64),
-    ) -> Result<(), ApiError> {
-        let (progress, mut seen) = watch::channel(0.0);
-        let writer = Arc::new(Writer { vms_dir, export, idle: Mutex::default() });
-        let copy = aside(move || async move {
-            self.check_unchanged().await?;
-            let total = self.chunks().starts().count() as f64;
-            let mut done = 0.0;
-            let copies = self.chunks().starts().map(|start| self.copy_chunk(start, writer.clone()));
-            let mut copies = stream::iter(copies).buffer_unordered(CHUNKS_IN_FLIGHT);
-            while copies.try_next().await?.is_some() {
-                done += 100.0;
-                progress.send_replace(done / total);
-            }
-            self.check_unchanged().await
-        });
-        let report = async move {
-            while seen.changed().await.is_ok() {
-                tell(*seen.borrow());
-            }
-        };
-        tokio::join!(copy, report).0
-    }
+    /// Copies the layer's part of the chunk at `start`, and returns the end of that chunk.
+    async fn copy_chunk(&self, step: Step, start: u64, writer: &Arc<Writer>) -> Result<u64, ApiError> {
+        let chunk = start..(start + CHUNK).min(self.size);
+        let mut data = vec![0; (chunk.end - start) as usize];
+        let mut filled = Vec::new();
 
-    async fn copy_chunk(&self, start: u64, writer: Arc<Writer>) -> Result<(), ApiError> {
-        let (start, data) = self.read(start).await?;
-        let written = blocking(move || writer.write(start, &data)).await;
-        written
-            .map_err(|error| ApiError::new(ErrorKind::Refused, format!("cannot write the volume: {error}")))
-    }
-
-    /// Returns a chunk with its start.
-    async fn read(&self, start: u64) -> Result<(u64, Vec<u8>), ApiError> {
-        let end = (start + CHUNK).min(self.size);
-        let mut data = vec![0; (end - start) as usize];
-        for layer in &self.layers {
-            let first = layer.partition_point(|extent| extent.range.end <= start);
-            for extent in layer[first..].iter().take_while(|extent| extent.range.start < end) {
-                let part = overlap(&extent.range, &(start..end));
-                extent
-                    .read(&self.folder, part.start - extent.range.start, &mut data[within(&part, start)])
-                    .await?;
-            }
+        let extents = &self.layers[step.layer].extents;
+        let first = extents.partition_point(|extent| extent.range.end <= start);
+        for extent in extents[first..].iter().take_while(|extent| extent.range.start < chunk.end) {
+            let part = overlap(&extent.range, &chunk);
+            let offset = extent.range.start;
+            let parts =
+                extent.read(&self.folder, part.start - offset, &mut data[within(&part, start)]).await?;
+            filled.extend(parts.into_iter().map(|part| offset + part.start..offset + part.end));
         }
-        Ok((start, data))
+
+        let is_over_data = step.layer > 0;
+        writer.write(start, data, filled, is_over_data).await?;
+        Ok(chunk.end)
     }
 
-    /// Fails if a file was written after the check, as happens when somebody starts the VM.
-    async fn check_unchanged(&self) -> Result<(), ApiError> {
+    /// Fails if a file that the copy reads was written after the check, as happens when somebody starts the VM.
+    pub(super) async fn check_unchanged(&self) -> Result<(), ApiError> {
         let now = self.folder.list_again().await?;
-        let changed = self.files.iter().find(|file| now.get(&file.name) != Some(*file));
-        changed.map_or(Ok(()), |file| Err(refused(&file.name, DiskError::Changed)))
-    }
-}
-
-/// The connections to a new volume.
-struct Writer {
-    vms_dir: PathBuf,
-    export: String,
-    idle: Mutex<Vec<Nbd>>,
-}
-
-impl Writer {
-    /// Writes everything but the zeros. This call blocks until the data is durable.
-    fn write(&self, start: u64, data: &[u8]) -> io::Result<()> {
-        let idle = self.idle.lock().pop();
-        let mut connection = idle.map_or_else(|| self.connect(), Ok)?;
-        let are_zeros = Vec::from_iter(data.chunks(ZEROS.len()).map(|part| ZEROS.starts_with(part)));
-        let mut at = 0;
-        for run in are_zeros.chunk_by(|a, b| a == b) {
-            let end = (at + run.len() * ZEROS.len()).min(data.len());
-            if !run[0] {
-                connection.write(start + at as u64, &data[at..end])?;
-            }
-            at = end;
-        }
-        self.idle.lock().push(connection);
-        Ok(())
-    }
-
-    fn connect(&self) -> io::Result<Nbd> {
-        // The descriptor keeps the socket's path short.
-        let folder = std::fs::File::open(&self.vms_dir)?;
-        Nbd::connect_to(&format!("{}/{TRUSTED_SOCKET}", descriptor_path(&folder)), &self.export)
+        let mut watched = match self.reach {
+            Reach::All => Vec::from_iter(&self.files),
+            // The running VM changes its newest layer, and another snapshot may change descriptors.
+            Reach::BelowTop | Reach::Descriptors => self
+                .copied_layers()
+                .iter()
+                .flat_map(|layer| &layer.extents)
+                .filter_map(Extent::file)
+                .collect(),
+        };
+        watched.retain(|file| now.get(&file.name) != Some(*file));
+        watched.first().map_or(Ok(()), |file| Err(refused(&file.name, DiskError::Changed)))
     }
 }
 

@@ -1,6 +1,7 @@
 //! API handlers for the import of VMs (docs/decisions/0122).
 
 mod run;
+mod trial;
 
 use crate::context::Context;
 use crate::routes::Routes;
@@ -131,7 +132,8 @@ impl Context {
         report.interruption.take_if(|_| task.ended.is_some());
         // After a cancellation, only the map knows whether the last copy has ended in time.
         for row in report.vms.iter_mut().filter(|_| task.ended.is_some()) {
-            let origin = map.vm_named(&row.name).and_then(|vm| vm.imported_from);
+            let vm = map.vm_named(&row.name).filter(|vm| vm.creation_task.is_none());
+            let origin = vm.and_then(|vm| vm.imported_from);
             row.progress = None;
             row.state = match row.state {
                 ImportState::Copying if origin.is_some_and(|it| it.task == Some(id)) => ImportState::Imported,

@@ -1,14 +1,14 @@
 //! The task of an import or of its plan. It takes one VM at a time, and creates each as `POST /v1/vms` would.
 //!
-//! The work may be dropped at any point, because the map deletes an unfinished VM when this task ends.
+//! The work may be dropped at any point, because the map deletes or pauses an unfinished VM when this task ends.
 
+use super::trial::{Trial, with_import_hint};
 use crate::context::Context;
 use holdfast_api::imports::{ImportState, ImportedVm};
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, TaskCommand, TaskId};
+use holdfast_cluster::{ClusterMap, TaskId};
 use holdfast_control::imports::{Candidate, Described, LiveReport, Prepared, Source, search};
-use holdfast_control::unix_seconds;
 use holdfast_import::printable;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,12 +46,18 @@ impl Import {
             self.publish(position, &row, None, 0);
             row.state = match self.one_vm(position, candidate, &mut row, &mut map).await {
                 Ok(state) => state,
+                Err(error) if row.state == ImportState::Copying => {
+                    row.error = Some(shown(error));
+                    ImportState::Failed
+                }
                 Err(error) => {
-                    let error = row.error.insert(shown(error));
-                    failures.push(format!("{}: {error}", row.key));
-                    if row.state == ImportState::Copying { ImportState::Failed } else { ImportState::Refused }
+                    row.obstacles.push(error);
+                    ImportState::Refused
                 }
             };
+            row.obstacles = std::mem::take(&mut row.obstacles).into_iter().map(shown).collect();
+            row.error = row.error.take().or(row.obstacles.first().cloned());
+            failures.extend(row.error.iter().map(|error| format!("{}: {error}", row.key)));
             self.publish(position, &row, None, row.read_bytes);
         }
 
@@ -84,21 +90,27 @@ impl Import {
         }
 
         let vm = described.prepare(map, row).await?;
-        let with_vm = self.try_creation(map, &vm).await.map_err(|error| match &*error.code {
-            "no-space" if self.is_plan && position > 0 => error.hint(
-                "the earlier virtual machines count with the zeros in their disks; add space, or import those first",
-            ),
-            _ => with_import_hint(error),
-        })?;
+        let follows_planned_vms = self.is_plan && position > 0;
+        let with_vm = Trial { host: &self.host, map, vm: &vm, follows_planned_vms }.run(row).await;
 
-        if self.is_plan {
-            let rate = vm.read_rate(&self.source).await;
+        // A VM that only has yet to be shut down competes with the later ones of a plan.
+        if let Some(with_vm) = with_vm.filter(|_| self.is_plan && row.obstacles.is_empty()) {
+            *map = with_vm;
+        }
+        let is_warm = self.source.request.warm;
+        row.obstacles.extend(vm.in_use.clone().filter(|_| !is_warm));
+        if !row.obstacles.is_empty() {
+            return Ok(ImportState::Refused);
+        }
+
+        // A sample would disturb a VM that runs.
+        if self.is_plan && vm.in_use.is_none() {
+            let rate = vm.read_rate(&self.source, row.read_bytes).await;
             row.estimated_ms = rate.map(|rate| (row.read_bytes as f64 / rate * 1000.0).ceil() as u64);
         }
 
         vm.verify(|progress| self.publish(position, row, Some(progress), progress.done_bytes)).await?;
         if self.is_plan {
-            *map = with_vm;
             return Ok(ImportState::Ready);
         }
 
@@ -114,25 +126,14 @@ impl Import {
         })
         .await?;
         row.elapsed_ms = Some(start.elapsed().as_millis() as u64);
-        Ok(ImportState::Imported)
-    }
-
-    /// Creates the VM in a copy of `map`, and returns that copy.
-    async fn try_creation(&self, map: &Arc<ClusterMap>, vm: &Prepared) -> Result<Arc<ClusterMap>, ApiError> {
-        let trial = self.host.dry_run_on(map.clone());
-        let task = TaskId(trial.create_vm_with(vm.request.clone(), None, Some(vm)).await?.id);
-        trial.propose(Command::Task(TaskCommand::End { task, error: None, now: unix_seconds() })).await?;
-        Ok(trial.newest_map().await)
+        Ok(if is_warm { ImportState::AwaitsLastRun } else { ImportState::Imported })
     }
 
     /// Creates the VM, and waits until its disks are filled.
     async fn copy(&self, vm: &Prepared, tell: impl Fn(Option<Progress>)) -> Result<(), ApiError> {
         let shared = &self.host.shared;
-        // The result is `None` if the VM does not exist, `Some(None)` if it is complete, and otherwise the task that fills
-        // its disks.
-        let creation_task_in = |map: Arc<ClusterMap>| {
-            map.vms.values().find(|it| it.imported_from == Some(vm.origin)).map(|it| it.creation_task)
-        };
+        let record_in =
+            |map: Arc<ClusterMap>| map.vms.values().find(|it| it.imported_from == Some(vm.origin)).cloned();
 
         tell(None);
 
@@ -143,7 +144,7 @@ impl Import {
                 created => break TaskId(created.map_err(with_import_hint)?.id),
             }
             let map = shared.wait_for_newest_map().await;
-            match creation_task_in(map) {
+            match record_in(map).map(|record| record.creation_task) {
                 Some(Some(task)) => break task,
                 Some(None) => return Ok(()),
                 None => tokio::time::sleep(PROGRESS_INTERVAL).await,
@@ -158,11 +159,15 @@ impl Import {
             }
         };
 
-        // A failed creation deletes the VM, so the copy has succeeded if the VM exists.
-        if creation_task_in(shared.map()).is_some() {
-            return Ok(());
-        }
-        let reason = error.unwrap_or_else(|| "it was deleted during the copy".into());
+        let reason = match (record_in(shared.map()), error) {
+            (Some(_), None) => return Ok(()),
+            (Some(record), Some(error)) if record.creation_task.is_some() => format!(
+                "{error}; the data so far stays in {0}: repeat the import to continue, or discard it with `holdfast vm rm {0}`",
+                record.name
+            ),
+            (_, Some(error)) => error,
+            (None, None) => "it was deleted during the copy".into(),
+        };
         Err(ApiError::new(ErrorKind::Refused, reason))
     }
 
@@ -184,15 +189,4 @@ impl Import {
 /// Cleans a message that may quote the name of a foreign file.
 fn shown(error: ApiError) -> ApiError {
     ApiError { message: printable(&error.message), ..error }
-}
-
-/// Replaces hints that apply only to the creation of a VM with hints that apply to an import.
-fn with_import_hint(error: ApiError) -> ApiError {
-    match (error.kind, error.field.as_deref(), &*error.code) {
-        (ErrorKind::Conflict, Some("uuid" | "mac"), _) => error
-            .hint("if it has moved here already, leave it out with `except`; only a second copy needs `new_identity`")
-            .field("new_identity"),
-        (_, _, "name-taken") => error.hint("if it has moved here already, leave it out with `except`; otherwise give it another name with `name`").field("name"),
-        _ => error,
-    }
 }
