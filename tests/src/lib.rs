@@ -27,6 +27,7 @@ pub mod process;
 pub mod qemu_io;
 pub mod record;
 pub mod reservations;
+pub mod se_sparse;
 pub mod small_fs;
 pub mod snapshots;
 pub mod socket;

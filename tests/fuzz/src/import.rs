@@ -2,7 +2,7 @@
 //!
 //! Besides panics, it finds file names that leave their folder, lost disks, and control characters in messages.
 
-use holdfast_import::disk::{self, Descriptor, DiskError, SparseHeader, Stored};
+use holdfast_import::disk::{self, Descriptor, Directory, DiskError, SparseHeader, Stored};
 use holdfast_import::{
     Choices, Description, Differences, DiskSource, Format, Manifest, PackagedFile, Refusal,
 };
@@ -78,15 +78,26 @@ fn read_sparse(file: &[u8]) -> Option<()> {
         header = SparseHeader::parse_footer(read(length.checked_sub(SparseHeader::FOOTER_BYTES)?..length)?)
             .ok()?;
     }
-    let directory = Vec::from_iter(disk::table_entries(read(header.directory())?));
-    header.check(length, header.capacity, "a.vmdk").and(header.check_directory(&directory, length)).ok()?;
-    for (index, table) in (0..).zip(directory).filter(|(_, table)| *table != 0) {
+    if let Some(place) = header.journal_state() {
+        SparseHeader::check_journal(read(place)?).ok()?;
+    }
+
+    let mut directory = Directory::default();
+    header.add_to_directory(&mut directory, read(header.directory())?).ok()?;
+    header.check(length, header.capacity, "a.vmdk").ok()?;
+    // A whole table of ESXi's formats is longer than any input.
+    header.check_directory(&directory, IMAGE_BYTES).ok()?;
+
+    for index in 0..header.capacity.div_ceil(header.table_span()) {
+        let Some(table) = directory.get(index) else { continue };
         let range = index * header.table_span()..header.capacity.min((index + 1) * header.table_span());
         let Some(entries) = header.entries(table, &range).ok()? else { continue };
         for piece in header.pieces(range.start, read(entries)?).ok()? {
             assert!(range.contains(&piece.range.start) && piece.range.end <= range.end, "{piece:?}");
-            if let Stored::Compressed(at) = piece.stored {
-                disk::compressed_data(read(at..length)?, piece.range.start)?;
+            match piece.stored {
+                Stored::Compressed(at) => _ = disk::compressed_data(read(at..length)?, piece.range.start)?,
+                Stored::Plain(at) => assert!(at.checked_add(header.table_span()).is_some(), "{piece:?}"),
+                Stored::Zeros => {}
             }
         }
     }
@@ -103,8 +114,8 @@ fn image(fields: &[(usize, &[u8])]) -> Vec<u8> {
 /// Returns a small file of each format.
 ///
 /// `image` builds a file from pairs of an offset and the bytes there. The binary files are, in order: a sparse VMDK, a
-/// compressed VMDK with a footer, an ESXi delta (`COWD`), a qcow2 image, a disk with a GPT, and a file with the signatures
-/// of ISO and VHD.
+/// compressed VMDK with a footer, an ESXi delta (`COWD`), a seSparse snapshot, a qcow2 image, a disk with a GPT, and a
+/// file with the signatures of ISO and VHD.
 pub fn seeds() -> Vec<Vec<u8>> {
     // An extent of two sectors. The numbers in a VMDK are little-endian.
     let sparse: &[(usize, &[u8])] = &[
@@ -137,6 +148,24 @@ pub fn seeds() -> Vec<Vec<u8>> {
             (16, &[1]),       // the sectors in a grain
             (20, &[1]),       // the directory's sector
             (24, &[1]),       // the entries in the directory
+        ]),
+        image(&[
+            (0, b"\xbe\xba\xfe\xca"),   // the signature
+            (8, &[1, 0, 0, 0, 2]),      // the version
+            (16, &[32]),                // the capacity in sectors
+            (24, &[8]),                 // the sectors in a grain
+            (32, &[64]),                // the sectors in a table
+            (80, &[1]),                 // the second header's sector
+            (128, &[2]),                // the directory's sector
+            (136, &[1]),                // the sectors in the directory
+            (144, &[3]),                // the first table's sector
+            (192, &[4]),                // the first grain's sector
+            (512, b"\xfe\xca\xfe\xca"), // the second header's signature
+            (1031, &[0x10]),            // in the directory: the first table
+            (1543, &[0x10]),            // in the table: an unmapped grain
+            (1551, &[0x20]),            // a zeroed grain
+            (1559, &[0x30]),            // the first grain
+            (1566, &[1, 0x30]),         // the second grain
         ]),
         image(&[
             (0, b"QFI\xfb\0\0\0\x03"), // the signature and the version, in big-endian like all its numbers

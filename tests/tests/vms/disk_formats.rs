@@ -1,10 +1,12 @@
 //! A foreign disk arrives byte by byte, or is refused. QEMU's own reading of each file is the reference.
 
 use holdfast_tests::process::ChildGuard;
+use holdfast_tests::se_sparse::{self, GRAIN_BYTES, Grain};
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::{Cluster, command, succeed, until};
+use holdfast_tests::{Cluster, command, pattern, succeed, until};
 use serde_json::json;
 use std::fs;
+use std::path::PathBuf;
 
 const SECTOR: usize = 512;
 const GRAIN: usize = 64 << 10;
@@ -191,6 +193,48 @@ fn every_form_of_vmdk_arrives_with_its_snapshots() {
     site.assert_arrives("many.vmdk", "many.raw");
 }
 
+/// Three snapshots lie on a disk that ends within a table. The first has more than 4,096 grains, so that their numbers
+/// need both parts of an entry. The last is empty.
+#[test]
+fn random_se_sparse_snapshots_arrive_as_qemu_reads_them() {
+    const GRAINS: u64 = 3 * 4096 + 77;
+    let site = Site::start();
+    let layer = |n: usize| PathBuf::from(site.path(&format!("se-00000{n}.vmdk")));
+    site.write("se-flat.vmdk", pattern::run(0, GRAINS, 1));
+    let extent = format!("RW {} VMFS \"se-flat.vmdk\"", GRAINS * 8);
+    site.write("se.vmdk", descriptor("vmfs", 1, None, &extent));
+
+    let mut state = 1_u64;
+    let mut random = |below: u64| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (state >> 33) % below
+    };
+    let mut parent = PathBuf::from(site.path("se.vmdk"));
+    for (n, runs) in [(1, 1500), (2, 200), (3, 0)] {
+        let mut changes = Vec::new();
+        for run in 0..runs {
+            let first = if run == 0 { GRAINS - 1 } else { random(GRAINS) };
+            let kind = random(8);
+            changes.extend((first..GRAINS.min(first + 1 + random(8))).map(|grain| match kind {
+                0 => (grain, Grain::Zeroed),
+                1 => (grain, Grain::Unmapped),
+                _ => (grain, Grain::Data(pattern::run(grain, 1, 2 + run + 2000 * n as u64))),
+            }));
+        }
+        se_sparse::write_snapshot(&layer(n), &parent, &changes);
+        parent = layer(n);
+    }
+    site.assert_arrives("se-000003.vmdk", "se-000003.vmdk");
+
+    site.assert_refused("se-000002.vmdk", "lacks the newer data");
+    site.assert_refused("se-000003-sesparse.vmdk", "seSparse");
+    se_sparse::write_snapshot(&layer(3), &layer(2), &[(5, Grain::Data(vec![1; GRAIN_BYTES as usize]))]);
+    site.shell("truncate -s -1 se-000003-sesparse.vmdk");
+    site.assert_refused("se-000003.vmdk", "is truncated");
+    se_sparse::open_journal(&layer(3));
+    site.assert_refused("se-000003.vmdk", "its journal");
+}
+
 #[test]
 fn zeros_of_a_vmdk_take_no_space() {
     let site = Site::start();
@@ -235,7 +279,6 @@ fn a_vmdk_that_would_be_a_wrong_disk_is_refused() {
         ("s,esx.vmdk,../source/esx.vmdk,", "esx-000001", "outside its folder"),
         ("s,esx-flat.vmdk,/etc/passwd,", "esx", "outside its folder"),
         ("s,esx-flat.vmdk,link,", "esx", "outside its folder"),
-        ("s/VMFSSPARSE/SESPARSE/", "esx-000001", "consolidate"),
         ("s/VMFS/VMFSRDM/", "esx", "RDM"),
         ("s,esx-flat.vmdk,vsan://52ab,", "esx", "vSAN"),
         ("s,esx-flat.vmdk,vvol://52ab,", "esx", "vVol"),

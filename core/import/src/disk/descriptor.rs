@@ -103,7 +103,7 @@ impl Descriptor {
         }
 
         // VMware writes the disk database (`ddb`) after the extents, so its presence shows that no extent was cut off.
-        let has_one_extent = form.starts_with("monolithic") || form.starts_with("vmfs");
+        let has_one_extent = form.starts_with("monolithic") || form.starts_with("vmfs") || form == "sesparse";
         let has_database = lower.contains("\n#ddb") || lower.contains("\nddb.");
         let is_complete = has_database || (has_one_extent && text.ends_with('\n'));
 
@@ -155,8 +155,7 @@ fn parse_extent(line: &str) -> Option<(Extent, Option<DiskError>)> {
         _ if file.starts_with("vsan:") => Some(DiskError::Unsupported("a vSAN object")),
         _ if file.starts_with("vvol:") => Some(DiskError::Unsupported("a virtual volume (vVol)")),
         _ if access == "NOACCESS" => Some(DiskError::Unsupported("a disk with an inaccessible extent")),
-        "ZERO" | "FLAT" | "VMFS" | "SPARSE" | "VMFSSPARSE" => None,
-        "SESPARSE" => Some(DiskError::SeSparse),
+        "ZERO" | "FLAT" | "VMFS" | "SPARSE" | "VMFSSPARSE" | "SESPARSE" => None,
         "VMFSRDM" | "VMFSRAW" => Some(RAW_MAPPING),
         _ => Some(DiskError::Unsupported("a disk with an unknown type of extent")),
     };

@@ -21,8 +21,8 @@ pub enum DiskError {
     Gzip,
     #[error("is {0}, which Holdfast cannot read")]
     Unsupported(&'static str),
-    #[error("is a VMware snapshot in the format seSparse, which Holdfast cannot read")]
-    SeSparse,
+    #[error("is in use, or was not closed properly: its journal has changes that only ESXi can apply")]
+    OpenJournal,
     #[error("is encrypted")]
     Encrypted,
     #[error("is a differencing VHD, which depends on another file")]
@@ -66,12 +66,11 @@ impl DiskError {
             Self::Unsupported(_) | Self::Outside { .. } => {
                 "export the VM as OVF, or clone the disk into the VM's folder with `vmkfstools -i OLD NEW -d thin`"
             }
-            Self::SeSparse => {
-                "delete all snapshots in VMware and consolidate the disks, or export the VM as OVF"
-            }
             Self::Encrypted => "decrypt the VM in VMware first",
             Self::Differencing => "merge it with its parent first",
-            Self::InUse => "shut the VM down; after a crash, start it in VMware and shut it down again",
+            Self::InUse | Self::OpenJournal => {
+                "shut the VM down; after a crash, start it in VMware and shut it down again"
+            }
             Self::Missing { .. } => "put all files of the disk into one folder on the host",
             Self::Cycle | Self::ParentChanged { .. } | Self::Size { .. } => {
                 "check the disk with `vmkfstools -e`, and copy all of its files again while the VM is off"

@@ -3,15 +3,18 @@
 //! Source: VMware's "Virtual Disk Format 5.0".
 
 mod descriptor;
+mod directory;
 mod error;
 mod length;
 pub mod names;
+mod se_sparse;
 mod sparse;
 
 pub use descriptor::{Descriptor, Extent, ExtentKind, Parent};
+pub use directory::Directory;
 pub use error::DiskError;
 pub use length::{check_length, check_raw_length};
-pub use sparse::{Piece, SparseHeader, Stored, compressed_data, compressed_length, table_entries};
+pub use sparse::{Piece, SparseHeader, Stored, compressed_data, compressed_length};
 
 /// The unit of all positions in a VMDK.
 pub const SECTOR: u64 = 512;

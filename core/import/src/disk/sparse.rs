@@ -1,8 +1,10 @@
 //! Finds the data in a sparse extent. A directory points to tables, and a table points to grains of data.
 //!
 //! Workstation and exports use the hosted form (`KDMV`). Snapshots on VMFS 5 and NFS use the ESXi form (`COWD`).
+//! Snapshots on VMFS 6 use seSparse, which has the same structure with other entries.
 
-use super::{Descriptor, DiskError, SECTOR, little, need};
+use super::se_sparse::{self, Layout};
+use super::{Descriptor, Directory, DiskError, SECTOR, little, need};
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -18,6 +20,8 @@ const HAS_ZEROED_GRAINS: u64 = 1 << 2;
 const COMPRESSED_WITH_MARKERS: u64 = 3 << 16;
 /// The entry of a grain or a table that reads as zeros, whatever the parent has.
 const ZEROED: u32 = 1;
+/// The entry in a [`Directory`] for the first table of seSparse, which numbers its tables from zero.
+const FIRST_TABLE: u32 = ZEROED + 1;
 const FOOTER_MARKER: u64 = 3;
 /// A compressed grain begins with its sector in the extent and its length.
 const GRAIN_MARKER_BYTES: u64 = 12;
@@ -36,6 +40,7 @@ pub struct SparseHeader {
     least_length: u64,
     has_zeroed_grains: bool,
     is_open: bool,
+    se_sparse: Option<Layout>,
 }
 
 /// A range of an extent that does not come from the parent.
@@ -57,7 +62,7 @@ impl SparseHeader {
     /// A stream ends with a marker, a second header and another marker.
     pub const FOOTER_BYTES: u64 = 3 * SECTOR;
 
-    /// Returns true if a file begins like a sparse extent.
+    /// Returns true if a file begins like a sparse extent of the hosted or the ESXi form.
     pub fn has_magic(head: &[u8]) -> bool {
         head.starts_with(HOSTED_MAGIC) || head.starts_with(ESXI_MAGIC)
     }
@@ -69,6 +74,9 @@ impl SparseHeader {
     /// `sectors` converts it to bytes.
     pub fn parse(head: &[u8]) -> Result<Self, DiskError> {
         need(SECTOR, head.len() as u64)?;
+        if head.starts_with(se_sparse::MAGIC) {
+            return Layout::parse(head).map(Self::of_se_sparse);
+        }
 
         let sectors = |at, width| little(head, at, width).saturating_mul(SECTOR);
         let version = little(head, 4, 4);
@@ -102,6 +110,7 @@ impl SparseHeader {
                 is_open: head[72] != 0,
                 is_compressed: flags & COMPRESSED_WITH_MARKERS != 0,
                 has_zeroed_grains: flags & HAS_ZEROED_GRAINS != 0,
+                se_sparse: None,
             }
         } else if head.starts_with(ESXI_MAGIC) && version == 1 {
             Self {
@@ -115,6 +124,7 @@ impl SparseHeader {
                 is_open: false,
                 is_compressed: false,
                 has_zeroed_grains: false,
+                se_sparse: None,
             }
         } else {
             return Err(DiskError::Damaged("header"));
@@ -126,6 +136,32 @@ impl SparseHeader {
             && header.directory != 0
             && (is_hosted || header.capacity.div_ceil(header.table_span()) <= little(head, 24, 4));
         if is_valid { Ok(header) } else { Err(DiskError::Damaged("header")) }
+    }
+
+    fn of_se_sparse(layout: Layout) -> Self {
+        Self {
+            capacity: layout.capacity,
+            grain: se_sparse::GRAIN_BYTES,
+            table_entries: se_sparse::TABLE_ENTRIES,
+            directory: layout.directory,
+            redundant_directory: None,
+            least_length: 0,
+            descriptor: 0..0,
+            is_open: false,
+            is_compressed: false,
+            has_zeroed_grains: false,
+            se_sparse: Some(layout),
+        }
+    }
+
+    /// Returns the place of the bytes for [`Self::check_journal`], if the file has a journal.
+    pub fn journal_state(&self) -> Option<Range<u64>> {
+        self.se_sparse.as_ref().map(Layout::state)
+    }
+
+    /// Fails if the journal is open. The tables may then lack writes that the guest has completed.
+    pub fn check_journal(state: &[u8]) -> Result<(), DiskError> {
+        se_sparse::check_state(state)
     }
 
     /// Returns true if only the footer tells where the directory is.
@@ -155,7 +191,34 @@ impl SparseHeader {
 
     /// Returns the place of the directory in the file.
     pub fn directory(&self) -> Range<u64> {
-        self.directory..self.directory.saturating_add(self.capacity.div_ceil(self.table_span()) * ENTRY_BYTES)
+        let entries = self.capacity.div_ceil(self.table_span());
+        self.directory..self.directory.saturating_add(entries * self.entry_bytes())
+    }
+
+    /// Appends the next whole entries of the file's directory to `directory`.
+    pub fn add_to_directory(&self, directory: &mut Directory, entries: &[u8]) -> Result<(), DiskError> {
+        for entry in self.decode(entries) {
+            let table = match self.se_sparse {
+                Some(_) if entry != 0 => {
+                    se_sparse::table_number(entry).and_then(|it| it.checked_add(FIRST_TABLE))
+                }
+                _ => Some(entry as u32),
+            };
+            directory.push(table.ok_or(DiskError::Damaged("grain directory"))?);
+        }
+        Ok(())
+    }
+
+    fn entry_bytes(&self) -> u64 {
+        if self.se_sparse.is_some() { se_sparse::ENTRY_BYTES } else { ENTRY_BYTES }
+    }
+
+    /// Returns the entries of a directory or a table. An unused entry is zero.
+    fn decode(&self, entries: &[u8]) -> impl Iterator<Item = u64> {
+        entries.chunks_exact(self.entry_bytes() as usize).map(|entry| match *entry {
+            [a, b, c, d] => u32::from_le_bytes([a, b, c, d]).into(),
+            _ => entry.try_into().map_or(0, u64::from_le_bytes),
+        })
     }
 
     /// Returns the header for the second copy of the directory and the tables, if the file has one.
@@ -164,9 +227,9 @@ impl SparseHeader {
     }
 
     /// Fails if the file has no room for the tables. A small file could otherwise keep its reader busy for days.
-    pub fn check_directory(&self, directory: &[u32], length: u64) -> Result<(), DiskError> {
-        let tables = directory.iter().filter(|entry| **entry > ZEROED).count() as u64;
-        need(tables * self.table_entries * ENTRY_BYTES, length)
+    pub fn check_directory(&self, directory: &Directory, length: u64) -> Result<(), DiskError> {
+        let tables = directory.used().iter().filter(|entry| **entry > ZEROED).count() as u64;
+        need(tables * self.table_entries * self.entry_bytes(), length)
     }
 
     /// Returns the number of the extent's bytes that one table covers.
@@ -193,17 +256,36 @@ impl SparseHeader {
         }
     }
 
+    /// Returns the position of the table for a used entry of a [`Directory`], or `None` for zeros.
+    fn table(&self, entry: u32) -> Result<Option<u64>, DiskError> {
+        match &self.se_sparse {
+            Some(layout) => Ok(Some(layout.table(entry.saturating_sub(FIRST_TABLE)))),
+            None => self.position(entry),
+        }
+    }
+
+    /// Returns the form and the position of the grain for a used entry of a table.
+    fn stored(&self, entry: u64) -> Result<Stored, DiskError> {
+        if let Some(layout) = &self.se_sparse {
+            return layout.grain(entry);
+        }
+        let form = if self.is_compressed { Stored::Compressed } else { Stored::Plain };
+        Ok(self.position(entry as u32)?.map_or(Stored::Zeros, form))
+    }
+
     /// Returns true if the table `next` lies directly after the tables that cover `range`, the first of which is `first`.
     pub fn is_next_table(&self, first: u32, range: &Range<u64>, next: u32) -> bool {
-        matches!(self.entries(first, range), Ok(Some(place)) if place.end == u64::from(next) * SECTOR)
+        matches!(self.entries(first, range), Ok(Some(place)) if self.table(next) == Ok(Some(place.end)))
     }
 
     /// Returns the file range of the table entries for `range`, or `None` if `range` has only zeros. The tables for
     /// `range` must be consecutive in the file.
     pub fn entries(&self, first: u32, range: &Range<u64>) -> Result<Option<Range<u64>>, DiskError> {
         let base = range.start - range.start % self.table_span();
-        let entry = |at: u64| (at - base) / self.grain * ENTRY_BYTES;
-        Ok(self.position(first)?.map(|at| at + entry(range.start)..at + entry(range.end - 1) + ENTRY_BYTES))
+        let entry = |at: u64| (at - base) / self.grain * self.entry_bytes();
+        Ok(self
+            .table(first)?
+            .map(|at| at + entry(range.start)..at + entry(range.end - 1) + self.entry_bytes()))
     }
 
     /// Turns the table entries for the range at `start` into pieces of whole grains, and merges adjacent pieces.
@@ -213,10 +295,9 @@ impl SparseHeader {
         if entries == alloc::vec![0; entries.len()] {
             return Ok(pieces);
         }
-        for (grain, entry) in (start / self.grain..).zip(table_entries(entries)).filter(|(_, it)| *it != 0) {
+        for (grain, entry) in (start / self.grain..).zip(self.decode(entries)).filter(|(_, it)| *it != 0) {
             let range = grain * self.grain..((grain + 1) * self.grain).min(self.capacity);
-            let form = if self.is_compressed { Stored::Compressed } else { Stored::Plain };
-            let stored = self.position(entry)?.map_or(Stored::Zeros, form);
+            let stored = self.stored(entry)?;
             let continues = |last: &Piece| match (last.stored, stored) {
                 (Stored::Plain(first), Stored::Plain(at)) => first + (range.start - last.range.start) == at,
                 pair => pair == (Stored::Zeros, Stored::Zeros),
@@ -228,11 +309,6 @@ impl SparseHeader {
         }
         Ok(pieces)
     }
-}
-
-/// Returns the entries of a directory or a table. An unused entry is zero.
-pub fn table_entries(bytes: &[u8]) -> impl Iterator<Item = u32> {
-    bytes.as_chunks().0.iter().map(|entry| u32::from_le_bytes(*entry))
 }
 
 /// Returns the length of the compressed grain that begins with these bytes.

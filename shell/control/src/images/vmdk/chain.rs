@@ -1,7 +1,7 @@
 //! Follows a descriptor to its extents and parents. It reads only files that the folder lists.
 
 use super::Layer;
-use super::extent::{Content, Extent, Sparse};
+use super::extent::{Content, Extent, MAX_CHAIN_BYTES, Sparse, TOO_LARGE};
 use crate::images::folder::{Entry, Folder, MAX_READ_BYTES};
 use crate::system::path_job::{DISK_REFUSED, refused};
 use holdfast_api::{ApiError, ErrorKind};
@@ -12,8 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Memory for the directories and extents of one disk. It holds ESXi's 32 snapshots of 2 TiB each.
-const MAX_CHAIN_BYTES: u64 = 160 << 20;
 /// Memory that an extent is taken to need apart from its directory.
 const EXTENT_COST_BYTES: u64 = 1 << 10;
 /// A flat file may be this much longer than its disk. More means that the descriptor is older than the file.
@@ -64,10 +62,7 @@ impl Used {
         self.bytes += bytes;
         match self.bytes <= MAX_CHAIN_BYTES {
             true => Ok(()),
-            false => Err(refused(
-                &file.name,
-                DiskError::Unsupported("part of a disk with too many extents or tables"),
-            )),
+            false => Err(refused(&file.name, TOO_LARGE)),
         }
     }
 }
@@ -237,7 +232,7 @@ impl Files {
         if !SparseHeader::has_magic(&head) {
             let parsed = match ForeignFile::detect(&head) {
                 Some(ForeignFile::Archive("gzip")) => Err(DiskError::Gzip),
-                Some(ForeignFile::SeSparse) => Err(DiskError::SeSparse),
+                Some(ForeignFile::SeSparse) => Err(DiskError::Part),
                 _ if is_large => Err(DiskError::NotVmdk),
                 _ => Descriptor::parse(&head),
             };
@@ -325,8 +320,12 @@ impl Files {
             header = SparseHeader::parse_footer(&tail).map_err(refuse)?;
         }
         header.check(file.length, bytes, by).map_err(refuse)?;
-        let place = header.directory();
-        used.spend(place.end - place.start, file)?;
-        Sparse::open(self, file, header).await
+        if let Some(place) = header.journal_state() {
+            SparseHeader::check_journal(&self.read(file, place).await?).map_err(refuse)?;
+        }
+
+        let sparse = Sparse::open(self, file, header).await?;
+        used.spend(sparse.directory.memory_bytes(), file)?;
+        Ok(sparse)
     }
 }

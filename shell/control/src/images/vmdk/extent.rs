@@ -7,11 +7,18 @@ use flate2::{Decompress, FlushDecompress, Status};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_import::disk::{
-    DiskError, Piece, SECTOR, SparseHeader, Stored, compressed_data, compressed_length, need, table_entries,
+    Directory, DiskError, Piece, SECTOR, SparseHeader, Stored, compressed_data, compressed_length, need,
 };
 use std::ops::Range;
 
 const ENTRIES_PER_READ: u64 = 32 << 10;
+/// A directory is read in parts of this size, because it may be much larger in its file than in memory.
+const DIRECTORY_PART_BYTES: u64 = 4 << 20;
+/// Memory for the directories and extents of one disk. It holds ESXi's 32 snapshots of 2 TiB each, however full they are.
+/// With 62 TiB, each snapshot takes 1 MiB, and 4 bytes for every 16 MiB in which it has a change.
+pub(super) const MAX_CHAIN_BYTES: u64 = 160 << 20;
+pub(super) const TOO_LARGE: DiskError =
+    DiskError::Unsupported("part of a disk with too many extents or tables");
 const TABLES_IN_FLIGHT: usize = 16;
 /// Number of reads in flight for one chunk.
 const READS_IN_FLIGHT: usize = 4;
@@ -41,7 +48,7 @@ pub(super) enum Content {
 pub(super) struct Sparse {
     pub(super) file: Entry,
     pub(super) header: SparseHeader,
-    pub(super) directory: Vec<u32>,
+    pub(super) directory: Directory,
 }
 
 /// A range of a file, and the pieces in it with their own ranges of the file.
@@ -130,8 +137,21 @@ impl Extent {
 impl Sparse {
     /// Reads the directory to which `header` points.
     pub(super) async fn open(files: &Files, file: &Entry, header: SparseHeader) -> Result<Self, ApiError> {
-        let directory = Vec::from_iter(table_entries(&files.read(file, header.directory()).await?));
-        header.check_directory(&directory, file.length).map_err(|error| refused(&file.name, error))?;
+        let refuse = |error| refused(&file.name, error);
+        let place = header.directory();
+        need(place.end, file.length).map_err(refuse)?;
+
+        let mut directory = Directory::default();
+        for at in place.clone().step_by(DIRECTORY_PART_BYTES as usize) {
+            let entries = files.read(file, at..place.end.min(at + DIRECTORY_PART_BYTES)).await?;
+            header.add_to_directory(&mut directory, &entries).map_err(refuse)?;
+            if directory.memory_bytes() > MAX_CHAIN_BYTES {
+                return Err(refuse(TOO_LARGE));
+            }
+        }
+
+        directory.shrink();
+        header.check_directory(&directory, file.length).map_err(refuse)?;
         Ok(Self { file: file.clone(), header, directory })
     }
 
@@ -157,9 +177,9 @@ impl Sparse {
     fn tables(&self, range: Range<u64>) -> impl Iterator<Item = (u32, Range<u64>)> {
         let span = self.header.table_span();
         let tables = (range.start / span..range.end.div_ceil(span)).filter_map(move |index| {
+            let table = self.directory.get(index)?;
             let part = overlap(&range, &(index * span..(index + 1) * span));
-            let table = *self.directory.get(index as usize)?;
-            (table != 0 && !part.is_empty()).then_some((table, part))
+            (!part.is_empty()).then_some((table, part))
         });
         let mut tables = tables.peekable();
         std::iter::from_fn(move || {
