@@ -206,9 +206,8 @@ fn a_dry_run_shows_every_obstacle_of_a_running_vm_and_a_thin_disk_travels_once()
 #[test]
 fn a_guest_that_wrote_throughout_a_warm_import_finds_all_its_data() {
     const DISK_BYTES: u64 = 64 << 20;
-    let cluster = start_cluster(1);
-    let erp = cluster.folder().join("store/erp");
-    write_vm(&erp, "ERP", 1, DISK_BYTES >> 20);
+    let Site { cluster, esxi, import } = Site::new(DISK_BYTES >> 20);
+    let erp = esxi.datastores().join("store/erp");
     fs::copy(target_dir().join("images/tiny.img"), erp.join("vm-flat.vmdk")).unwrap();
     shell(
         &erp,
@@ -232,7 +231,7 @@ fn a_guest_that_wrote_throughout_a_warm_import_finds_all_its_data() {
     };
     until("the guest writes", LIMIT, || writes() > 0);
 
-    let import = format!("vm import {} --bus virtio", erp.display());
+    let import = format!("{import} --bus virtio");
     cluster.run(1, &format!("{import} --warm"));
     let after_warm_run = writes();
     until("the guest has written more", LIMIT, || writes() > after_warm_run + 10);
