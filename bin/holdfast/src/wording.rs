@@ -7,10 +7,11 @@ use holdfast_api::ApiError;
 use holdfast_control::defaults;
 
 /// The fields whose flag has another name, in the commands that have that flag.
-const RENAMED: [(&str, &str); 21] = [
+const RENAMED: [(&str, &str); 22] = [
     ("before_ms", "before"),
     ("chunk_bytes", "chunk-size"),
     ("client_secret", "secret-file"),
+    ("datastores", "datastore"),
     ("disk_bus", "bus"),
     ("disk_size", "disk"),
     ("domains", "only-in"),

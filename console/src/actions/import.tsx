@@ -42,6 +42,10 @@ export async function openLogin(request: ImportVms) {
 function fields(old: ImportVms): Field[] {
   const rare: Field[] = [
     { name: "only", label: "Only these VMs", kind: "lines", hint: "One name on each line. You can also choose in the next step.", value: old.only?.join("\n") },
+    {
+      name: "datastores", label: "Mounted datastores", kind: "lines", hint: "One UUID=FOLDER on each line, if the dry run asks for it.",
+      value: Object.entries(old.datastores ?? {}).map((pair) => pair.join("=")).join("\n"),
+    },
     ...poolField().map((field) => ({ ...field, value: old.pool ?? "" })),
     { ...copies(), value: String(old.copies ?? "") },
     { name: "memory", label: "Memory", kind: "size", hint: "defaults to that of each original", value: old.settings?.memory ? exactBytes(old.settings.memory) : "" },
@@ -64,9 +68,11 @@ export const openImport = (old: ImportVms = {}) =>
   openDialog({
     title: "Import VMs", about: "You see what was found before anything is imported. The source is never changed.",
     fields: fields(old), verb: "Continue",
-    act: ({ memory, tags, ...values }: Values) => {
+    act: ({ memory, tags, datastores, ...values }: Values) => {
       const kept = values.source === old.source ? { names: old.names, networks: old.networks, fingerprint: old.fingerprint } : {};
       const request: ImportVms = { ...kept, ...withNumbers(values, "copies"), tags: splitNames(tags), settings: { memory: memory as number } };
+      const pairs = ((datastores ?? []) as string[]).map((line) => line.split("="));
+      if (pairs.length > 0) request.datastores = Object.fromEntries(pairs.map(([datastore, ...folder]) => [datastore, folder.join("=")]));
       return request.source?.startsWith("esxi://") ? openLogin(request) : checkImport(request);
     },
   });

@@ -1,6 +1,6 @@
 //! The facts about a VM under its old hypervisor, in the same terms for every format.
 
-use crate::{FileName, Refusal, printable};
+use crate::{FileName, Reference, Refusal, printable};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_settings::{BootDevice, DiskBus, InterfaceModel, mac_text};
 
@@ -73,7 +73,7 @@ pub struct Disk {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskSource {
     /// A disk of a VMX file, which may have extents and parents.
-    Vmdk(FileName),
+    Vmdk(Reference),
     Packaged(PackagedFile),
     /// An OVF disk that begins empty. The capacity is in bytes.
     Blank {
@@ -182,7 +182,8 @@ impl Guest {
 impl DiskSource {
     pub(crate) fn file(&self) -> Option<&str> {
         match self {
-            Self::Vmdk(name) | Self::Packaged(PackagedFile { name, .. }) => Some(name.as_str()),
+            Self::Vmdk(path) => Some(path.as_str()),
+            Self::Packaged(PackagedFile { name, .. }) => Some(name.as_str()),
             Self::Path { path, .. } => Some(path),
             Self::Blank { .. } => None,
         }

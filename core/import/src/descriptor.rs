@@ -17,7 +17,7 @@ impl Found {
     }
 }
 
-/// Returns the VMs of a descriptor: at least one. `folder` is as for [`crate::FileName::in_folder`].
+/// Returns the VMs of a descriptor: at least one. `folder` is the real path of its folder, or empty.
 pub fn parse(bytes: &[u8], folder: &str) -> Result<Vec<Found>, Refusal> {
     let text = text::decode(bytes)?;
     // An exporter that writes an OVA as a stream pads the descriptor.

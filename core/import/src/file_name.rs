@@ -28,14 +28,6 @@ impl FileName {
         Ok(Self(name.into()))
     }
 
-    /// Accepts a plain name, or an absolute path in `folder`. `folder` is the real path of the source's folder, or empty.
-    ///
-    /// The whole path must match: ESXi gives a disk on a second datastore the same folder and name as the first disk.
-    pub fn in_folder(text: &str, folder: &str) -> Result<Self, Refusal> {
-        let below = text.strip_prefix(folder.trim_end_matches('/')).and_then(|rest| rest.strip_prefix('/'));
-        Self::new(below.filter(|_| !folder.is_empty()).unwrap_or(text))
-    }
-
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -53,14 +45,13 @@ mod tests {
 
     #[test]
     fn no_name_leaves_the_folder() {
-        for inside in ["a b.vmdk", "./a b.vmdk", "/ds1/erp/a b.vmdk"] {
-            assert_eq!(FileName::in_folder(inside, "/ds1/erp").unwrap().as_str(), "a b.vmdk");
+        for inside in ["a b.vmdk", "./a b.vmdk"] {
+            assert_eq!(FileName::new(inside).unwrap().as_str(), "a b.vmdk");
         }
         for outside in
             "|..|./..|../a|/ds2/erp/a|/ds1/erp2/a|/ds1/erp/../a|C:\\a|http://h/a|a\0|a\nb".split('|')
         {
-            assert!(FileName::in_folder(outside, "/ds1/erp").is_err(), "{outside:?}");
+            assert!(FileName::new(outside).is_err(), "{outside:?}");
         }
-        assert!(FileName::in_folder("/a", "").is_err());
     }
 }

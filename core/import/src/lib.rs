@@ -6,7 +6,7 @@
 //! Guarantees:
 //! - No input causes a panic or unbounded memory use.
 //! - Each disk of a descriptor is imported, or the operator is told.
-//! - OVF, VMX and VMDK name files only by [`FileName`], which cannot leave its folder.
+//! - OVF names files only by [`FileName`], which cannot leave its folder. A [`Scope`] confines the paths in VMX and VMDK.
 //! - No text in a result has control characters.
 //!
 //! This crate opens no file, and knows nothing of the cluster's capacity.
@@ -22,6 +22,7 @@ mod libvirt;
 mod manifest;
 mod ovf;
 mod plan;
+mod reference;
 mod refusal;
 mod text;
 mod vmware;
@@ -36,6 +37,7 @@ pub use plan::{
     Choices, Differences, MAX_NAME_CHARS, MAX_NOTE_BYTES, Network, Plan, PlannedDisk, PlannedInterface, plan,
     proposed_name,
 };
+pub use reference::{DATASTORES, Places, Reference, Scope};
 pub use refusal::{Choice, Refusal};
 pub use text::{MAX_DESCRIPTOR_BYTES, printable};
 

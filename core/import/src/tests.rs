@@ -167,8 +167,7 @@ fn a_doubtful_source_is_refused_with_its_reason() {
     let attributes = |start: &str| String::from_iter((0..600).map(|number| format!(" {start}{number}='a'")));
 
     for (text, why) in [
-        (VMX.replace("ds1", "ds2"), "outside the folder"),
-        (VMX.replace("fast", "..|2Ffast"), "outside the folder"),
+        (VMX.replace("fast", "C:|5Cfast"), "another machine"),
         (VMX.replace("fast", "data"), "scsi1:0 is shared"),
         (VMX.replace("scsi-hardDisk", "scsi-passthru-rdm"), "raw device"),
         (VMX.replace("vmState = \"", "vmState = \"dc.vmss"), "suspended"),

@@ -6,7 +6,7 @@
 use crate::description::{Guest, Link, MAX_DEVICES, Model};
 use crate::text::{identifier, number, unescape};
 use crate::vmware::{self, Address, CONTROLLERS};
-use crate::{Description, Disk, DiskSource, FileName, Format, Found, Interface, Refusal};
+use crate::{Description, Disk, DiskSource, Format, Found, Interface, Reference, Refusal};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
 use encoding_rs::Encoding;
@@ -221,7 +221,7 @@ impl Vmx {
         let mut ranks = (1..).zip(self.get("bios.hddorder").unwrap_or_default().split(',').take(MAX_DEVICES));
         Ok(Some(Disk {
             label: device.into(),
-            source: DiskSource::Vmdk(FileName::in_folder(file, folder)?),
+            source: DiskSource::Vmdk(Reference::in_folder(file, folder)?),
             bus: Model::controller(model.unwrap_or(at.kind)),
             read_only: false,
             boot_order: ranks

@@ -26,6 +26,10 @@ pub struct ImportVms {
     pub password: Option<String>,
     /// The text of a private key for SSH, without a passphrase. It is not stored.
     pub ssh_key: Option<String>,
+    /// The folder at which each datastore is mounted, by the UUID or name that follows `/vmfs/volumes/` in the paths of
+    /// disks. A folder is absolute, or relative to the source. Defaults to a folder with that UUID or name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub datastores: BTreeMap<String, String>,
     /// The virtual machines to import, each by its key, its original name or its new name. Defaults to all.
     pub only: Vec<String>,
     /// The virtual machines to leave out, named in the same way.

@@ -4,7 +4,8 @@
 
 use holdfast_import::disk::{self, Descriptor, Directory, DiskError, SparseHeader, Stored};
 use holdfast_import::{
-    Choices, Description, Differences, DiskSource, Format, Manifest, PackagedFile, Refusal,
+    Choices, Description, Differences, DiskSource, Format, Manifest, PackagedFile, Places, Reference,
+    Refusal, Scope,
 };
 use std::ops::Range;
 
@@ -44,7 +45,8 @@ fn plan(vm: &Description) -> Result<(), Refusal> {
     for disk in &plan.disks {
         check_text(&disk.label);
         match &disk.source {
-            DiskSource::Vmdk(name) | DiskSource::Packaged(PackagedFile { name, .. }) => {
+            DiskSource::Vmdk(reference) => check_reference(reference),
+            DiskSource::Packaged(PackagedFile { name, .. }) => {
                 check_text(name.as_str());
                 assert_eq!(std::path::Path::new(name.as_str()).file_name(), Some(name.as_str().as_ref()));
             }
@@ -55,6 +57,27 @@ fn plan(vm: &Description) -> Result<(), Refusal> {
     let Differences { left_out, changed, preparations, filtered, .. } = plan.differences;
     check_text(&[left_out, changed, preparations, filtered, vec![plan.name, plan.note]].concat().concat());
     Ok(())
+}
+
+/// Follows a path on a machine where every folder exists.
+fn check_reference(reference: &Reference) {
+    check_text(reference.as_str());
+    assert_eq!(std::path::Path::new(reference.file()).file_name(), Some(reference.file().as_ref()));
+
+    for server in [None, Some("esxi://h".into())] {
+        let root = "/vmfs/volumes/ds1";
+        let scope = Scope { root: root.into(), home: format!("{root}/dc"), server, ..Scope::default() };
+        let places = match scope.places(reference, &scope.home) {
+            Places::Exactly(place) => vec![place],
+            Places::AnyOf(places) => places,
+        };
+        for place in places {
+            if let Ok(folder) = scope.choose(reference, &[place].into()).inspect_err(check_refusal) {
+                let is_below = std::path::Path::new(&folder).starts_with(root);
+                assert!(is_below && folder.split('/').all(|part| part != ".."), "{folder}");
+            }
+        }
+    }
 }
 
 fn check_lengths(input: &[u8]) {

@@ -3,6 +3,7 @@
 use holdfast_tests::cluster::Options;
 use holdfast_tests::esxi::{Esxi, PASSWORD, write_vm};
 use holdfast_tests::namespaces::{self, isolated};
+use holdfast_tests::se_sparse::{Grain, write_snapshot};
 use holdfast_tests::systemd::SystemdHost;
 use holdfast_tests::wait::{LIMIT, wait_for};
 use holdfast_tests::{Cluster, run, succeed, until};
@@ -346,6 +347,80 @@ fn an_import_over_ssh_resumes_and_an_unfinished_one_leaves_nothing() {
         ("store (1)/erp/vm.vmx", "already-imported", ""),
     ];
     assert_rows(&report(&cluster, IMPORT, &host), &expected);
+}
+
+/// The VM `erp` has a disk on each of two datastores, with the same names and the same CID. `clone` is a linked clone, whose
+/// lower snapshot names its parent with `../`, and whose upper one with an absolute path into the same folder.
+#[test]
+fn disks_in_other_folders_arrive_if_the_source_includes_them() {
+    let cluster = start_cluster(1);
+    let esxi = Esxi::start(&cluster.folder().join("esxi"), cluster.address(1));
+    let root = esxi.datastores();
+    for (folder, name, number, mib) in
+        [("u1/erp", "erp", 1, 1), ("u2/erp", "", 2, 4), ("u1/base", "", 3, 1), ("u1/clone", "clone", 4, 1)]
+    {
+        write_vm(&root.join(folder), name, number, mib);
+    }
+    let lower = root.join("u1/clone/vm-000001.vmdk");
+    write_snapshot(&lower, &root.join("u1/base/vm.vmdk"), &[(1, Grain::Data(vec![7; 4096]))]);
+    write_snapshot(&root.join("u1/clone/vm-000002.vmdk"), &lower, &[(2, Grain::Zeroed)]);
+    shell(
+        &root,
+        "ln -s u1 fast; rm u2/erp/vm.vmx u1/base/vm.vmx u1/clone/vm.vmdk u1/clone/vm-flat.vmdk
+         printf 'sata0:1.%s\\n' present=TRUE fileName=/vmfs/volumes/u2/erp/vm.vmdk >>u1/erp/vm.vmx
+         touch u1/base/.lck-0100 u1/base/sibling.vswp; cd u1/clone
+         sed -i s,vm.vmdk,vm-000002.vmdk, vm.vmx; sed -i s,vm.vmdk,../base/vm.vmdk, vm-000001.vmdk
+         qemu-img convert vm-000002.vmdk ../../../clone.raw
+         sed -i s,vm-000001.vmdk,/vmfs/volumes/fast/clone/vm-000001.vmdk, vm-000002.vmdk",
+    );
+
+    let remote = |path: &str, only: &[&str]| json!({ "source": esxi.url(path), "only": only, "fingerprint": esxi.fingerprint(), "ssh_key": esxi.private_key() });
+    let wider = format!("name {} as the source", esxi.url("").trim_end_matches('/'));
+    let expected = [("clone/vm.vmx", "imported", ""), ("erp/vm.vmx", "refused", &*wider)];
+    assert_rows(&report(&cluster, IMPORT, &remote("fast", &[])), &expected);
+    assert_disk(&cluster, "clone", &root.join("../clone.raw"));
+
+    // The disk on the second datastore is written during the copy.
+    let task = esxi.stall_after(3 << 20, || begin(&cluster, IMPORT, &remote("", &["erp"])));
+    shell(&root, "touch -d tomorrow u2/erp/vm-flat.vmdk");
+    esxi.break_line();
+    assert_rows(
+        &finish(&cluster, &task).1,
+        &[("fast/erp/vm.vmx", "failed", "u2/erp/vm-flat.vmdk has changed")],
+    );
+
+    // The same files are now mounted, and no folder has the second UUID. Each case makes a change, and takes it back.
+    shell(&root, "mv u2 large");
+    let snapshot = |folder: &str| {
+        format!(
+            "sed 's,^parentCID.*,parentCID=fffffffe\\nparentFileNameHint=/vmfs/volumes/u2/erp/vm.vmdk,; s,vm-flat,s-flat,' \\
+             large/erp/vm.vmdk >{folder}/s.vmdk"
+        )
+    };
+    for (change, folder, words, undo) in [
+        ("", None, "u2=FOLDER", ""),
+        ("", Some("u1"), "lead to the same disk", ""),
+        ("cp -r large ..; ln -s ../large out", Some("out"), "outside the source", "rm out"),
+        ("touch large/erp/.lck-0200", Some("large"), "may be in use", "rm large/erp/.lck-0200"),
+        (&snapshot("large/erp"), Some("large"), "large/erp/vm.vmdk lacks the newer", "rm large/erp/s.vmdk"),
+        (&snapshot("u1/erp"), Some("large"), "large/erp/vm.vmdk lacks the newer", "rm u1/erp/s.vmdk"),
+    ] {
+        shell(&root, change);
+        let datastores = folder.map_or(json!({}), |folder| json!({ "u2": folder }));
+        let request = json!({ "source": root, "only": ["erp"], "datastores": datastores });
+        assert_rows(&report(&cluster, PLAN, &request), &[("u1/erp/vm.vmx", "refused", words)]);
+        shell(&root, undo);
+    }
+
+    let import = format!("vm import {} --only erp", root.display());
+    let said = cluster.refused(1, &Vec::from_iter(import.split(' ')));
+    assert!(said.contains("--datastore u2=FOLDER"), "{said}");
+    cluster.run(1, &format!("{import} --datastore u2={}/large", root.display()));
+    assert_disk(&cluster, "erp", &root.join("u1/erp/vm-flat.vmdk"));
+    shell(
+        &root,
+        &format!("qemu-img compare -f raw -F raw large/erp/vm-flat.vmdk nbd://{}/erp-2", cluster.address(1)),
+    );
 }
 
 #[test]

@@ -54,6 +54,10 @@ pub struct Import {
     /// network with the same name or bridge]
     #[arg(long, value_name = "[OLD=]NEW", value_parser = replacement)]
     network: Vec<Replacement>,
+    /// Folder at which a datastore is mounted, for disks whose paths begin with /vmfs/volumes/UUID; repeat it for several.
+    /// FOLDER is absolute, or relative to the source [default: a folder with that UUID or name]
+    #[arg(long = "datastore", value_name = "UUID=FOLDER", value_parser = datastore)]
+    datastores: Vec<Replacement>,
     /// Tags for the imported machines, separated by commas
     #[arg(long, value_name = "TAGS", value_delimiter = ',', value_parser = value::name)]
     tag: Vec<String>,
@@ -95,6 +99,13 @@ struct Hardware {
     settings: SettingFlags,
 }
 
+fn datastore(text: &str) -> Result<Replacement, String> {
+    let pair = text.split_once('=').filter(|(datastore, folder)| !datastore.is_empty() && !folder.is_empty());
+    let (datastore, folder) =
+        pair.ok_or("expected UUID=FOLDER, such as 5f3c1a2b-9d8e7f60=/mnt/datastore2")?;
+    Ok((Some(datastore.into()), folder.into()))
+}
+
 /// Reads a libvirt definition here, because the daemon sees neither this command's pipes nor another computer's files.
 fn local_xml(path: &Path) -> io::Result<Option<String>> {
     let is_stream = ["/dev/stdin", "/dev/fd", "/proc/self/fd"].iter().any(|start| path.starts_with(start));
@@ -110,6 +121,7 @@ impl Import {
         // Both options take plain names and `OLD=NEW` pairs. `--name` takes at most one plain name.
         let (interface_networks, networks) = separate(self.network, "network", usize::MAX)?;
         let (mut name, names) = separate(self.name, "name", 1)?;
+        let (_, datastores) = separate(self.datastores, "datastore", 0)?;
 
         let mut password = value::read_secret(self.password_file.as_deref())?;
         let logs_in = self.source.starts_with(ESXI_SCHEME) && self.fingerprint.is_some();
@@ -124,6 +136,7 @@ impl Import {
             fingerprint: self.fingerprint,
             password,
             ssh_key: value::read_secret(self.ssh_key.as_deref())?,
+            datastores,
             only: self.only,
             except: self.except,
             name: name.pop(),

@@ -29,7 +29,7 @@ pub enum DiskError {
     Differencing,
     #[error("is in use, or was not closed properly")]
     InUse,
-    #[error("refers to {name:?}, which is outside its folder")]
+    #[error("refers to {name:?} by a path, which may lead outside its folder")]
     Outside { name: String },
     #[error("depends on another file, which is missing: {name:?}")]
     Missing { name: String },
@@ -63,7 +63,10 @@ impl DiskError {
             }
             Self::NotVmdk => "if it is a disk of another format, convert it with `qemu-img convert -O vmdk`",
             Self::Gzip => "export the VM without compression, or convert the export with `ovftool`",
-            Self::Unsupported(_) | Self::Outside { .. } => {
+            Self::Outside { .. } => {
+                "import its VMX file with `holdfast vm import`, or clone the disk with `vmkfstools -i OLD NEW -d thin`"
+            }
+            Self::Unsupported(_) => {
                 "export the VM as OVF, or clone the disk into the VM's folder with `vmkfstools -i OLD NEW -d thin`"
             }
             Self::Encrypted => "decrypt the VM in VMware first",

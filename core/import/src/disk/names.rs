@@ -1,7 +1,7 @@
 //! Recognises the kinds of VMware's disk files by their names. The content cannot be trusted for this, because a guest
 //! controls every byte of a flat file.
 
-use alloc::string::String;
+use alloc::{collections::BTreeSet, string::String};
 
 fn stem(name: &str) -> Option<String> {
     name.to_ascii_lowercase().strip_suffix(".vmdk").map(String::from)
@@ -33,4 +33,26 @@ pub fn is_snapshot_of(name: &str, base: &str) -> bool {
     let rest = name.strip_prefix(base.strip_suffix("-flat").unwrap_or(&base));
     let number = rest.and_then(|rest| rest.strip_prefix('-')?.split('-').next());
     number.is_some_and(|number| number.starts_with("00") && is_number(number, 6))
+}
+
+/// Returns true if the file `name` shows that a VM may use one of the `disks` in the same folder.
+///
+/// Workstation names a lock after its file. ESXi's locks on NFS do not, and a running VM may use any disk beside it.
+pub fn may_lock(name: &str, disks: &BTreeSet<String>) -> bool {
+    let is_of_any = name.starts_with(".lck-") || name.ends_with(".vswp") || name.ends_with(".vmx.lck");
+    is_of_any || name.strip_suffix(".lck").is_some_and(|file| disks.contains(file))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lock_that_names_another_disk_is_harmless() {
+        let disks = BTreeSet::from(["a.vmdk".into()]);
+        for name in [".lck-0100", "b.vswp", "b.vmx.lck", "a.vmdk.lck"] {
+            assert!(may_lock(name, &disks), "{name}");
+        }
+        assert!(!may_lock("b.vmdk.lck", &disks) && !may_lock("a.vmdk", &disks));
+    }
 }

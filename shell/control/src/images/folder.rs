@@ -1,14 +1,39 @@
 //! Read-only access to the files of a foreign VM, wherever they are (docs/decisions/0123).
 
 pub use crate::system::folder_job::Entry;
+use crate::system::path_job::refused;
 use futures::future::BoxFuture;
 use holdfast_api::ApiError;
+use holdfast_import::FileName;
+use holdfast_import::disk::DiskError;
 use std::ops::Range;
 
 /// Maximum length of one read.
 pub const MAX_READ_BYTES: usize = 8 << 20;
 
-/// A directory, an archive or a directory of another machine. Names have no slash.
+/// The place in which the path of a file is written.
+#[derive(Clone, Copy)]
+pub enum Referrer<'a> {
+    /// A drive in the description of a VM.
+    Drive,
+    /// An extent in the descriptor with this name.
+    ExtentOf(&'a str),
+    /// The parent in the descriptor with this name.
+    ParentOf(&'a str),
+}
+
+impl<'a> Referrer<'a> {
+    /// Returns the name of the descriptor, or `None` for a drive.
+    pub fn file(self) -> Option<&'a str> {
+        match self {
+            Self::Drive => None,
+            Self::ExtentOf(name) | Self::ParentOf(name) => Some(name),
+        }
+    }
+}
+
+/// A directory, an archive or a directory of another machine. Names have no slash, unless [`Self::follow`] has led to
+/// another directory.
 ///
 /// Several calls may run at once, on any thread. A future may be dropped at any time.
 pub trait Folder: Send + Sync {
@@ -26,5 +51,13 @@ pub trait Folder: Send + Sync {
     /// Returns the ascending ranges outside of which a file has only holes, if that is known.
     fn data_ranges<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, Result<Option<Vec<Range<u64>>>, ApiError>> {
         Box::pin(async { Ok(None) })
+    }
+
+    /// Returns the name of the file to which a path leads. Later listings have that file, if it exists, and its neighbours.
+    ///
+    /// Most folders accept only a plain name.
+    fn follow<'a>(&'a self, path: &'a str, by: Referrer<'a>) -> BoxFuture<'a, Result<String, ApiError>> {
+        let outside = |_| refused(by.file().unwrap_or("the VM"), DiskError::Outside { name: path.into() });
+        Box::pin(std::future::ready(FileName::new(path).map(|name| name.to_string()).map_err(outside)))
     }
 }

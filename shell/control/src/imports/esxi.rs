@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-pub(super) const DATASTORES: &str = "/vmfs/volumes";
+pub(super) const DATASTORES: &str = holdfast_import::DATASTORES;
 /// Time for which an unreachable server is retried. After that, each further VM gets one attempt.
 const PATIENCE: Duration = Duration::from_secs(30 * 60);
 const MAX_PAUSE: Duration = Duration::from_secs(30);

@@ -10,6 +10,7 @@ mod prepared;
 mod search;
 mod sftp;
 mod source;
+mod spread;
 mod ssh;
 
 pub use prepared::{Described, Prepared};

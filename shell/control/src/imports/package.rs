@@ -2,6 +2,7 @@
 
 use super::ova::Ova;
 use super::source::{Source, split};
+use super::spread::{Locks, Spread};
 use super::{has_extension, invalid, refused};
 use crate::images::folder::{Entry, Folder, MAX_READ_BYTES};
 use futures::future::BoxFuture;
@@ -50,6 +51,10 @@ impl Package {
             has_extension(name, &DESCRIPTORS) || has_extension(&source.path(), &DESCRIPTORS);
         let vms = package.parse(place, source.esxi.is_none() && !is_named_as_vmware).await?;
         package.folder = Arc::new(Watched { inner, file, may_run: has_format(&vms, Format::Vmx) });
+        if has_format(&vms, Format::Vmx) {
+            package.folder = Arc::new(Spread::new(source, package.folder, place, Locks::Refuse));
+            package.live_folder = Arc::new(Spread::new(source, package.live_folder, place, Locks::Ignore));
+        }
         Ok((package, vms))
     }
 

@@ -6,7 +6,7 @@ use super::search::{self, Candidate};
 use super::source::{Source, split};
 use super::{MAX_NAMES, digest, invalid, refused};
 use crate::images::Reach;
-use crate::images::folder::{Entry, Folder};
+use crate::images::folder::{Entry, Folder, Referrer};
 use crate::images::image_file::ImageFile;
 use crate::vms::view;
 use futures::TryStreamExt;
@@ -304,6 +304,7 @@ impl<'a> Described<'a> {
     async fn open(&self, disk: &DiskSource, reach: Reach) -> Result<Option<OpenDisk>, ApiError> {
         let Source { shared, caller, .. } = self.source;
         let package = || self.package.as_ref().ok_or_else(|| invalid("the disks have no folder"));
+        let folder = || package().map(|it| if reach == Reach::All { &it.folder } else { &it.live_folder });
         let (name, format) = match disk {
             DiskSource::Blank { .. } => return Ok(None),
             DiskSource::Path { path, format } => {
@@ -311,14 +312,14 @@ impl<'a> Described<'a> {
                 let image = ImageFile::probe(shared, path, file, format.as_deref(), Some(caller)).await?;
                 return Ok(Some((path.clone(), image)));
             }
-            DiskSource::Vmdk(name) => (name.as_str(), Some("vmdk")),
+            DiskSource::Vmdk(path) => (folder()?.follow(path.as_str(), Referrer::Drive).await?, Some("vmdk")),
             DiskSource::Packaged(file) => {
                 check_packaged(package()?, file)?;
-                (file.name.as_str(), file.format)
+                (file.name.as_str().to_owned(), file.format)
             }
         };
-        let folder = if reach == Reach::All { &package()?.folder } else { &package()?.live_folder };
-        Ok(Some((name.into(), ImageFile::in_folder(folder.clone(), name, format, reach).await?)))
+        let image = ImageFile::in_folder(folder()?.clone(), &name, format, reach).await?;
+        Ok(Some((name, image)))
     }
 }
 
@@ -426,8 +427,11 @@ impl Prepared {
     /// block device.
     pub async fn read_rate(&self, source: &Source, limit: u64) -> Option<f64> {
         if let Some(package) = &self.package {
-            let files = files_of(&self.images);
-            let largest = files.iter().flat_map(|name| package.entry(name)).max_by_key(|file| file.length)?;
+            let mut files = Vec::new();
+            for image in self.images.values() {
+                files.extend(image.stamps().await.ok()??);
+            }
+            let largest = files.iter().max_by_key(|file| file.length)?;
             return sample(&*package.folder, largest, limit).await;
         }
         let (path, _) = self.images.iter().max_by_key(|(_, image)| image.info().size)?;

@@ -12,6 +12,7 @@ use holdfast_api::imports::{ESXI_SCHEME, ImportVms};
 use std::sync::Arc;
 
 /// A request, with the means to read what it names.
+#[derive(Clone)]
 pub struct Source {
     pub(super) shared: Arc<Shared>,
     pub(super) caller: Caller,
@@ -52,6 +53,12 @@ impl Source {
             Some(esxi) => format!("{DATASTORES}/{}", esxi.login.address.path),
             None => self.request.source.clone(),
         }
+    }
+
+    /// Returns the source that names the whole ESXi host, or `None` for this host.
+    pub(super) fn server(&self) -> Option<String> {
+        let address = self.request.source.strip_prefix(ESXI_SCHEME)?;
+        Some(format!("{ESXI_SCHEME}{}", address.split('/').next()?))
     }
 
     /// Returns the path without links, and true for a folder.

@@ -1,11 +1,12 @@
 //! Follows a descriptor to its extents and parents. It reads only files that the folder lists.
+//!
+//! The folder decides where a path leads. The name of a file in another directory is a path too.
 
 use super::Layer;
 use super::extent::{Content, Extent, MAX_CHAIN_BYTES, Sparse, TOO_LARGE};
-use crate::images::folder::{Entry, Folder, MAX_READ_BYTES};
+use crate::images::folder::{Entry, Folder, MAX_READ_BYTES, Referrer};
 use crate::system::path_job::{DISK_REFUSED, refused};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_import::FileName;
 use holdfast_import::disk::{Descriptor, DiskError, ExtentKind, SECTOR, SparseHeader, names, need};
 use holdfast_vm::ForeignFile;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +50,8 @@ pub(in crate::images) struct Files {
 struct Used {
     files: BTreeMap<String, Entry>,
     bytes: u64,
+    /// The entries of the directories that were reached only after the first listing.
+    reached: BTreeMap<String, Entry>,
 }
 
 impl Used {
@@ -81,12 +84,22 @@ impl Files {
         self.entries.get(name)
     }
 
-    /// Returns the file that the file `by` refers to.
+    /// Returns the file with this name, which `by` needs.
     pub(in crate::images) fn find(&self, name: &str, by: &str) -> Result<&Entry, ApiError> {
-        if FileName::new(name).is_err() {
-            return Err(refused(by, DiskError::Outside { name: name.into() }));
-        }
         self.get(name).ok_or_else(|| refused(by, DiskError::Missing { name: name.into() }))
+    }
+
+    /// Returns the file to which a path in a descriptor leads.
+    async fn follow(&self, path: &str, by: Referrer<'_>, used: &mut Used) -> Result<Entry, ApiError> {
+        let name = self.folder.follow(path, by).await?;
+        let is_elsewhere = !split(&name).0.is_empty();
+        if is_elsewhere && self.get(&name).is_none() && !used.reached.contains_key(&name) {
+            // An earlier entry stays, so that a change since then is noticed.
+            for entry in self.folder.list().await?.into_iter().filter(|it| self.get(&it.name).is_none()) {
+                used.reached.entry(entry.name.clone()).or_insert(entry);
+            }
+        }
+        used.reached.get(&name).map_or_else(|| self.find(&name, by.file().unwrap_or("the VM")), Ok).cloned()
     }
 
     /// Returns exactly this range of a file.
@@ -114,7 +127,7 @@ impl Files {
         named: Named,
         reach: Reach,
     ) -> Result<(Vec<Layer>, Vec<Entry>), ApiError> {
-        let mut file = self.find(name, "the VM")?;
+        let mut file = self.find(name, "the VM")?.clone();
         if named == Named::AsRaw {
             need(file.length.max(1).next_multiple_of(SECTOR), file.length).map_err(|e| refused(name, e))?;
             let content = Content::Flat { file: file.clone(), offset: 0 };
@@ -126,18 +139,20 @@ impl Files {
 
         let mut layers = Vec::new();
         let mut used = Used::default();
-        let mut descriptor = self.descriptor(file).await?;
+        let mut descriptor = self.descriptor(&file).await?;
         let cid = descriptor.cid;
-        used.add_once(file)?;
+        used.add_once(&file)?;
 
         loop {
             let is_opened = reach == Reach::All || (reach == Reach::BelowTop && !layers.is_empty());
-            layers
-                .push(Layer::new(descriptor.cid, self.layer(file, &descriptor, is_opened, &mut used).await?));
+            layers.push(Layer::new(
+                descriptor.cid,
+                self.layer(&file, &descriptor, is_opened, &mut used).await?,
+            ));
             let Some(parent) = &descriptor.parent else { break };
-            let parent = self.find(&parent.file, &file.name)?;
-            used.add_once(parent)?;
-            let older = self.descriptor(parent).await?;
+            let parent = self.follow(&parent.file, Referrer::ParentOf(&file.name), &mut used).await?;
+            used.add_once(&parent)?;
+            let older = self.descriptor(&parent).await?;
             older.check_parent_of(&file.name, &descriptor).map_err(|error| refused(&parent.name, error))?;
             file = parent;
             descriptor = older;
@@ -152,7 +167,7 @@ impl Files {
     ///
     /// With a `cid`, a snapshot whose descriptor names other content is harmless. Backup programs leave those behind.
     ///
-    /// It reads the other descriptors in the folder, and looks for one that names `name` as its data file or as its
+    /// It reads the descriptors among its neighbours, and looks for one that names `name` as its data file or as its
     /// parent. `cid` is the ID of the content of `name`.
     pub(in crate::images) async fn check_neighbours(
         &self,
@@ -160,7 +175,7 @@ impl Files {
         cid: Option<u32>,
     ) -> Result<(), ApiError> {
         let is_other = |it: &&Entry| it.name != name && !it.is_folder && names::is_vmdk(&it.name);
-        let others: Vec<&Entry> = self.entries.values().filter(is_other).collect();
+        let others: Vec<&Entry> = self.neighbours(name).filter(is_other).collect();
 
         let mut harmless = BTreeSet::new();
         for other in others {
@@ -179,14 +194,16 @@ impl Files {
                 descriptor => descriptor?,
             };
 
-            if descriptor.extents.iter().any(|extent| extent.file == name) {
+            let (directory, _) = split(&other.name);
+            let extents =
+                Vec::from_iter(descriptor.extents.iter().map(|it| format!("{directory}{}", it.file)));
+            if extents.iter().any(|extent| extent == name) {
                 return Err(refused(name, DiskError::PartOf { descriptor: other.name.clone() }));
             }
 
             if let Some(parent) = descriptor.parent {
-                let parent_name = parent.file.rsplit(['/', '\\']).next();
                 let has_same_content = cid.is_none_or(|cid| cid == parent.cid);
-                if parent_name == Some(name) && has_same_content {
+                if has_same_content && self.may_lead_to(&parent.file, &other.name, name).await {
                     return Err(refused(name, DiskError::HasSnapshot { snapshot: other.name.clone() }));
                 }
             }
@@ -195,11 +212,25 @@ impl Files {
             // snapshots.
             if cid.is_some() && descriptor.is_complete {
                 harmless.insert(other.name.clone());
-                harmless.extend(descriptor.extents.into_iter().map(|extent| extent.file));
+                harmless.extend(extents);
             }
         }
 
         self.check_no_snapshot_names_but(name, &harmless)
+    }
+
+    /// Returns the entries among which VMware puts the snapshots of `name`: those beside it, and those in the VM's folder.
+    fn neighbours(&self, name: &str) -> impl DoubleEndedIterator<Item = &Entry> {
+        let directories = ["", split(name).0];
+        self.entries.values().filter(move |entry| directories.contains(&split(&entry.name).0))
+    }
+
+    /// Returns false if the `parent` of the descriptor `child` is certainly another file than `name`.
+    async fn may_lead_to(&self, parent: &str, child: &str, name: &str) -> bool {
+        if parent.rsplit(['/', '\\']).next() != Some(split(name).1) {
+            return false;
+        }
+        self.folder.follow(parent, Referrer::ParentOf(child)).await.ok().is_none_or(|found| found == name)
     }
 
     /// Fails if a file is named like a snapshot of `name`. Its descriptor may be lost.
@@ -212,9 +243,9 @@ impl Files {
             let what = format!("{name} is a link, so the snapshots of its disk cannot be found");
             return Err(ApiError::new(ErrorKind::Invalid, what).hint("name the file that the link leads to"));
         }
-        let mut others =
-            self.entries.keys().filter(|it| !harmless.contains(*it) && !it.ends_with("-ctk.vmdk"));
-        let snapshot = others.rfind(|other| names::is_snapshot_of(other, name)).cloned();
+        let others = self.neighbours(name).map(|entry| &entry.name);
+        let mut others = others.filter(|it| !harmless.contains(*it) && !it.ends_with("-ctk.vmdk"));
+        let snapshot = others.rfind(|other| names::is_snapshot_of(split(other).1, split(name).1)).cloned();
         snapshot.map_or(Ok(()), |snapshot| Err(refused(name, DiskError::HasSnapshot { snapshot })))
     }
 
@@ -248,7 +279,7 @@ impl Files {
 
         match &mut descriptor.extents[..] {
             // The descriptor has the name under which the file was created, and the file may have been renamed since.
-            [only] if only.kind == ExtentKind::Sparse => only.file.clone_from(&file.name),
+            [only] if only.kind == ExtentKind::Sparse => only.file = split(&file.name).1.into(),
             _ => return Err(refuse(DiskError::Damaged("list of extents"))),
         }
         Ok(Descriptor { is_complete: true, ..descriptor })
@@ -278,7 +309,7 @@ impl Files {
             let content = match extent.kind {
                 ExtentKind::Zero => Content::Zeros,
                 ExtentKind::Flat { offset } => {
-                    let file = self.find(&extent.file, &by.name)?.clone();
+                    let file = self.follow(&extent.file, Referrer::ExtentOf(&by.name), used).await?;
                     // If one flat file holds the whole disk, it may exceed the stated size only by its padding.
                     let holds_whole_disk = is_single && offset == 0;
                     if holds_whole_disk && file.length > extent.bytes + FLAT_PADDING_BYTES {
@@ -292,7 +323,7 @@ impl Files {
                     if is_opened { Content::Flat { file, offset } } else { Content::Unopened(file) }
                 }
                 ExtentKind::Sparse => {
-                    let file = self.find(&extent.file, &by.name)?;
+                    let file = &self.follow(&extent.file, Referrer::ExtentOf(&by.name), used).await?;
                     // A file with an embedded descriptor has been counted already.
                     if file != by {
                         used.add_once(file)?;
@@ -328,4 +359,9 @@ impl Files {
         used.spend(sparse.directory.memory_bytes(), file)?;
         Ok(sparse)
     }
+}
+
+/// Splits a name after its last slash. The first part is empty for a file in the folder itself.
+fn split(name: &str) -> (&str, &str) {
+    name.split_at(name.rfind('/').map_or(0, |slash| slash + 1))
 }
