@@ -49,8 +49,10 @@ impl Status {
             return output::json(&status);
         }
         let update = status_line(&context.ask(&UPDATE, ())?).unwrap_or_default();
-        let summary =
-            summary::text(&context.ask(&SUMMARY, ())?, covered_failure(status.whole.domains.as_ref()));
+        let mut summary = context.ask(&SUMMARY, ())?;
+        // A room that is cut off still hears a majority, but cannot commit a failover.
+        summary.ha.failure_loses_majority |= !status.whole.control_quorum;
+        let summary = summary::text(&summary, covered_failure(status.whole.domains.as_ref()));
         output::line(&text(&status, &(update + &summary)))
     }
 }
