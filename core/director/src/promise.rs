@@ -9,7 +9,7 @@ use crate::outage::responding_voters;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::{format, vec, vec::Vec};
-use holdfast_cluster::{ClusterMap, DesiredState, Exposure, Host, HostState, UnixSeconds, Vm};
+use holdfast_cluster::{ClusterMap, DesiredState, DiskState, Exposure, Host, HostState, UnixSeconds, Vm};
 use holdfast_types::text::name_some;
 use holdfast_types::{HostId, VolumeId};
 
@@ -29,6 +29,7 @@ pub enum ObstacleKind {
     VolumeUnspreadable,
     CopiesMisplaced,
     CopiesMissing,
+    DiskFull,
     VmOnOneCopy,
     Capacity,
     StrictRule,
@@ -82,6 +83,7 @@ pub fn obstacles(
     found.extend(missing_tie_breaker(map, &rooms).or_else(|| missing_votes(map, voters)));
     found.extend(planned_stop(map));
     found.extend(exposed_data(map, exposure));
+    found.extend(full_disk(map, &[]));
     found.extend(vms_on_one_copy(map));
     found.extend(vms_without_host(map, clock));
     found.extend(unconfirmed_guests(map));
@@ -107,7 +109,7 @@ pub fn broken_path(map: &ClusterMap, broken: &BTreeSet<(HostId, HostId)>) -> Opt
 pub fn caveats(map: &ClusterMap, broken: &BTreeSet<(HostId, HostId)>, failed: &[HostId]) -> Vec<Obstacle> {
     let among_survivors = broken.iter().filter(|(a, b)| !failed.contains(a) && !failed.contains(b));
     let relayed = broken_path(map, &among_survivors.copied().collect());
-    relayed.into_iter().chain(planned_stop(map)).collect()
+    relayed.into_iter().chain(planned_stop(map)).chain(full_disk(map, failed)).collect()
 }
 
 /// Returns the obstacle of a host that still responds, but may stop although a domain has just failed.
@@ -318,6 +320,19 @@ fn exposed_data(map: &ClusterMap, exposure: &Exposure) -> Vec<Obstacle> {
         ));
     }
     found
+}
+
+/// Returns the obstacle of a disk that may refuse writes just when its copies are needed for a quorum. The disks of the
+/// `failed` hosts do not count.
+fn full_disk(map: &ClusterMap, failed: &[HostId]) -> Option<Obstacle> {
+    let mut full =
+        map.disks.values().filter(|disk| disk.state == DiskState::Full && !failed.contains(&disk.host));
+    let is_protected =
+        |pool: &str| map.volumes.values().any(|volume| volume.pool == pool && volume.copies > 1);
+    let disk = full.find(|disk| map.spreads_over_domains && is_protected(&disk.pool))?;
+    let text =
+        format!("disk {} of {} is nearly full, so writes may fail", disk.path, map.host_name(disk.host));
+    Some(Obstacle::new(ObstacleKind::DiskFull, text, "delete data, or add a disk in its domain"))
 }
 
 /// Returns the VMs that must return after a failure.

@@ -129,9 +129,12 @@ enum Site<'a> {
 
 /// Returns the site for which a host votes. A host has none if it is lost, or if it may stand in any domain.
 fn site<'a>(map: &'a ClusterMap, host: &Host) -> Option<Site<'a>> {
+    if host.is_declared_lost {
+        return None;
+    }
     let domain = map.domain_of(host.id);
     if !host.is_tie_breaker {
-        return domain.filter(|_| !host.is_declared_lost).map(Site::Domain);
+        return domain.map(Site::Domain);
     }
 
     // A tie-breaker that stands in one of two rooms does not count against that room's equal share.

@@ -13,6 +13,7 @@ pub(crate) fn broken_promise(facts: &HealthFacts<'_>) -> Option<Problem> {
         | ObstacleKind::BrokenPath
         | ObstacleKind::PlannedStop
         | ObstacleKind::CopiesMissing
+        | ObstacleKind::DiskFull
         | ObstacleKind::Capacity
         | ObstacleKind::HaDisarmed
         | ObstacleKind::ClusterShutdown => false,

@@ -62,6 +62,8 @@ pub enum DomainObstacleCode {
     BrokenPath,
     /// A host is stopping, or an update may restart one.
     PlannedStop,
+    /// A disk is nearly full, so its copies may refuse writes.
+    DiskFull,
     /// A VM would wait for the confirmation that its host is off.
     NeedsConfirmation,
     /// High availability is disarmed.

@@ -31,6 +31,12 @@ impl ClusterMap {
         self.rooms() == Some(2)
     }
 
+    /// Returns true if the cluster spreads over exactly two domains, even if it lacks a tie-breaker. A domain that was
+    /// declared lost counts until its hosts are removed.
+    pub(crate) fn has_two_domains(&self) -> bool {
+        BTreeSet::from_iter(self.working_hosts().filter_map(|host| self.domain_of(host.id))).len() == 2
+    }
+
     /// Returns the number of domains beside the tie-breaker. Returns `None` without one, or without the spreading.
     pub(crate) fn rooms(&self) -> Option<usize> {
         let is_room = |hosts: &&Vec<&Host>| hosts.iter().any(|host| !host.is_tie_breaker);

@@ -33,9 +33,9 @@ impl ClusterMap {
         others <= 2 && others < self.hosts.len()
     }
 
-    /// Returns true for a pair and for two rooms, of which one may be lost. A new volume has at most one copy on each side.
+    /// Returns true for a pair and for two rooms, of which one may be lost, as may the tie-breaker. A new volume has at most one copy on each side.
     pub fn has_two_sides(&self) -> bool {
-        self.is_pair() || matches!(self.rooms(), Some(1 | 2))
+        self.is_pair() || self.has_two_domains() || matches!(self.rooms(), Some(1 | 2))
     }
 
     /// Returns the number of copies of a new volume. Hosts count even while they are down or have no disk.

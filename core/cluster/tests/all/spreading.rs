@@ -231,6 +231,13 @@ fn two_rooms_get_two_copies_and_refuse_a_third() {
     assert_eq!((misplaced(&map), set_copies(&mut map, 3)), (0, refused));
 }
 
+#[test]
+fn two_rooms_keep_their_two_copies_while_the_tie_breaker_is_replaced() {
+    let mut map = rooms(2);
+    map.hosts.retain(|_, host| !host.is_tie_breaker);
+    assert_eq!(map.default_copies(), 2);
+}
+
 /// Clones a volume with all its copies, and returns the clone.
 fn clone_of(map: &mut ClusterMap, volume: VolumeId) -> VolumeId {
     let clone = VolumeId(map.next_volume);

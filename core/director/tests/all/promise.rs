@@ -96,11 +96,16 @@ fn the_promise_follows_from_the_domains_of_hosts_and_copies() {
 fn each_fault_of_a_sound_cluster_is_named() {
     use ObstacleKind::*;
     type Fault = fn(&mut ClusterMap);
-    let cases: [(&str, Fault, &[ObstacleKind]); 15] = [
+    let cases: [(&str, Fault, &[ObstacleKind]); 16] = [
         ("nothing", |_| {}, &[]),
         ("the switch", |map| map.spreads_over_domains = false, &[SpreadOff]),
         ("a voter", |map| host(map, 2).state = HostState::Down, &[Votes]),
         ("a stop", |map| host(map, 2).state = HostState::Stopping, &[PlannedStop]),
+        (
+            "a full disk",
+            |map| map.disks.get_mut(&disk_of(3, 0)).unwrap().state = DiskState::Full,
+            &[DiskFull],
+        ),
         ("an update", begin_update, &[PlannedStop]),
         ("a holder", |map| host(map, 3).state = HostState::Down, &[Votes, CopiesMissing]),
         (

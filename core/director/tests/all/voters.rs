@@ -113,6 +113,14 @@ fn the_votes_of_a_room_pass_on_once_it_is_declared_lost() {
 }
 
 #[test]
+fn a_tie_breaker_that_is_declared_lost_gives_its_vote_to_its_successor() {
+    let mut map = spread("abTT");
+    take_down(&mut map, 3);
+    must_apply(&mut map, Command::Host(HostCommand::Lost { host: HostId(3), accept_loss: false }));
+    assert_eq!(settled_voters(&map, "123"), "124");
+}
+
+#[test]
 fn a_room_is_ahead_once_the_copies_in_the_other_are_dropped() {
     let mut map = cluster(3, 1, 1);
     vms_with_copies(&mut map, &["web"], 128, 2);

@@ -52,6 +52,7 @@ pub fn obstacle(Obstacle { kind, text, advice }: Obstacle) -> DomainObstacle {
         ObstacleKind::Votes => DomainObstacleCode::Votes,
         ObstacleKind::BrokenPath => DomainObstacleCode::BrokenPath,
         ObstacleKind::PlannedStop => DomainObstacleCode::PlannedStop,
+        ObstacleKind::DiskFull => DomainObstacleCode::DiskFull,
         ObstacleKind::VolumeUnspreadable => DomainObstacleCode::VolumeUnspreadable,
         ObstacleKind::CopiesMisplaced => DomainObstacleCode::CopiesMisplaced,
         ObstacleKind::CopiesMissing => DomainObstacleCode::CopiesMissing,
