@@ -67,8 +67,10 @@ pub const MAX_VM_CPUS: u16 = 255;
 pub const MAX_VM_MEMORY_MIB: u32 = 4 << 20;
 /// Maximum number of disks per VM.
 pub const MAX_VM_DISKS: usize = 16;
-/// Maximum number of network interfaces per VM.
-pub const MAX_VM_INTERFACES: usize = 8;
+/// Maximum number of network interfaces per VM, as in vSphere.
+pub const MAX_VM_INTERFACES: usize = 10;
+/// Maximum number of network interfaces per VM in [`crate::Format::FIRST`].
+pub(crate) const FIRST_MAX_VM_INTERFACES: usize = 8;
 /// Maximum size of a guest's first-boot configuration: its name, keys and user-data.
 pub const MAX_SEED_BYTES: usize = 64 << 10;
 /// Maximum number of placement rules.

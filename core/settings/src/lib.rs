@@ -16,7 +16,7 @@ mod readiness;
 mod vlans;
 
 pub use lists::EditedList;
-pub use models::{DiskBus, InterfaceModel};
+pub use models::{DiskBus, HOT_PLUG_INTERFACES, InterfaceModel};
 pub use port::{Allowance, CREATED_BRIDGE_PREFIX, Port, PortSettings, mac_text};
 pub use rate::{Rate, RateError};
 pub use readiness::Readiness;

@@ -2,6 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Number of interface slots that have a hot-plug port. More ports would change the hardware of every VM, so the
+/// interfaces in later slots change only while the VM is off.
+pub const HOT_PLUG_INTERFACES: u8 = 8;
+
 /// The bus through which a guest sees a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -80,6 +84,17 @@ impl InterfaceModel {
     /// ports lack.
     pub fn is_hot_pluggable(self) -> bool {
         matches!(self, Self::Virtio | Self::E1000e | Self::Vmxnet3)
+    }
+
+    /// Returns true if a running guest can gain and lose such an adapter in this slot.
+    pub fn is_hot_pluggable_in(self, slot: u8) -> bool {
+        self.is_hot_pluggable() && slot < HOT_PLUG_INTERFACES
+    }
+
+    /// Returns the name for a message about an adapter that cannot be hot-plugged in this slot.
+    pub fn name_in(self, slot: u8) -> alloc::string::String {
+        let place = if slot < HOT_PLUG_INTERFACES { "" } else { " (in the ninth or tenth slot)" };
+        [self.name(), place].concat()
     }
 
     /// Returns the name that the API uses.

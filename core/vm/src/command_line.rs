@@ -17,6 +17,7 @@ use alloc::{
     string::{String, ToString},
     vec::Vec,
 };
+use holdfast_settings::HOT_PLUG_INTERFACES;
 use serde_json::{Value, json};
 
 /// The socket of QEMU's monitor.
@@ -46,8 +47,8 @@ pub const UNUSED_CPU_FLAG: &str = "vme";
 const DISK_TIMEOUT_SECONDS: u32 = 10 * 365 * 24 * 3600;
 /// Number of hot-plug ports for disks.
 const DISK_PORTS: u8 = 16;
-/// Number of hot-plug ports for network interfaces.
-pub const INTERFACE_PORTS: u8 = 8;
+/// Number of slots for network interfaces. The first [`HOT_PLUG_INTERFACES`] have hot-plug ports.
+pub const INTERFACE_SLOTS: u8 = 10;
 /// First device number on the PCIe root bus that is used for hot-plug ports. Each device number holds eight
 /// ports. Lower numbers belong to the devices that every VM has.
 const FIRST_PORT_DEVICE: u8 = 0x10;
@@ -64,7 +65,11 @@ const FIRST_SAS_DEVICE: u8 = FIRST_SATA_DEVICE + (DISK_PORTS - BOARD_SATA_DISKS)
 /// The SAS address of the disk in slot 0, in the format for locally assigned names (NAA 3).
 const FIRST_SAS_ADDRESS: u64 = 0x3000_0000_0000_0100;
 /// Device number of the adapter in slot 0, if it cannot be hot-plugged.
-const FIRST_ADAPTER_DEVICE: u8 = FIRST_PORT_DEVICE + (DISK_PORTS + INTERFACE_PORTS).div_ceil(8);
+const FIRST_ADAPTER_DEVICE: u8 = FIRST_PORT_DEVICE + (DISK_PORTS + HOT_PLUG_INTERFACES).div_ceil(8);
+/// Device number of the board's own controllers.
+const BOARD_DEVICE: u8 = 0x1f;
+
+const _: () = assert!(FIRST_ADAPTER_DEVICE + INTERFACE_SLOTS <= BOARD_DEVICE);
 
 /// QEMU's ID for the thread that serves the virtio disks.
 const DISK_THREAD: &str = "disk-thread";
@@ -96,7 +101,7 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
     for port in 0..DISK_PORTS {
         line.port("disk", port, port);
     }
-    for port in 0..INTERFACE_PORTS {
+    for port in 0..HOT_PLUG_INTERFACES {
         line.port("net", port, DISK_PORTS + port);
     }
 
@@ -445,6 +450,18 @@ impl Arguments {
         ));
     }
 
+    /// Adds the port of an interface in a slot without a hot-plug port. On the root bus itself, the guest would find
+    /// that adapter before all others, and number it first.
+    fn fixed_port(&mut self, slot: u8) {
+        let place = DISK_PORTS + slot;
+        self.device(format!(
+            "pcie-root-port,id=net-port{slot},chassis={chassis},port={place},bus=pcie.0,addr={device:#x},\
+             hotplug=off,io-reserve=0",
+            chassis = place + 1,
+            device = FIRST_ADAPTER_DEVICE + slot,
+        ));
+    }
+
     /// Adds the SAS controllers that the disks need, and the SATA controllers beyond the board's own.
     fn shared_controllers(&mut self, disks: &[LaunchDisk]) {
         let sas = disks.iter().filter(|disk| disk.bus == DiskBus::LsiSas);
@@ -490,6 +507,9 @@ impl Arguments {
     }
 
     fn interface(&mut self, launch: &Launch, interface: &LaunchInterface, boot_index: Option<usize>) {
+        if interface.model.is_hot_pluggable() && interface.slot >= HOT_PLUG_INTERFACES {
+            self.fixed_port(interface.slot);
+        }
         let netdev = netdev(launch, interface);
         self.add("-netdev", key_value_options(netdev["type"].as_str().unwrap_or_default(), &netdev));
         self.device(interface_device(interface, boot_index).to_string());

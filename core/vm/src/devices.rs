@@ -36,7 +36,7 @@ impl DeviceChange {
             disks.find(|disk| !disk_in(from, disk)).cloned()
         };
         let lacks = |from: &Launch, of: &Launch| {
-            let mut interfaces = of.interfaces.iter().filter(|interface| interface.model.is_hot_pluggable());
+            let mut interfaces = of.interfaces.iter().filter(|it| it.model.is_hot_pluggable_in(it.slot));
             interfaces.find(|interface| !interface_in(from, interface)).cloned()
         };
         let goes = missing(wanted, has).map(Self::RemoveDisk);

@@ -105,7 +105,7 @@ pub enum Medium {
 /// A network interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchInterface {
-    /// The slot, from 0 to 7. Guests derive interface names from it.
+    /// The slot, from 0 to 9. Guests derive interface names from it.
     pub slot: u8,
     pub mac: [u8; 6],
     pub network: LaunchNetwork,

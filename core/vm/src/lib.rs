@@ -33,7 +33,7 @@ mod user_data;
 
 pub use address_filter::{AddressFilter, Cidr};
 pub use command_line::{
-    AGENT, CONSOLE, CONSOLE_LOG, DISKS, HOST_MONITOR, INTERFACE_PORTS, MONITOR, SCREEN, UNUSED_CPU_FLAG,
+    AGENT, CONSOLE, CONSOLE_LOG, DISKS, HOST_MONITOR, INTERFACE_SLOTS, MONITOR, SCREEN, UNUSED_CPU_FLAG,
     VARIABLES, cdrom_id, cdrom_node, cdrom_node_name, command_line, connection_name, connection_node,
     disk_device, disk_id, disk_node, interface_device, interface_id, netdev, netdev_id, node_name,
     own_controller,

@@ -84,7 +84,7 @@ impl Processes {
                 self.change_device(process, &DeviceChange::RemoveDisk(disk.clone())).await?;
             }
         }
-        for interface in launch.interfaces.iter().filter(|interface| interface.model.is_hot_pluggable()) {
+        for interface in launch.interfaces.iter().filter(|it| it.model.is_hot_pluggable_in(it.slot)) {
             if !process.has_device(&interface_id(interface)).await? {
                 self.change_device(process, &DeviceChange::RemoveInterface(interface.clone())).await?;
             }

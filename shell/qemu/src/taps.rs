@@ -5,7 +5,7 @@
 
 use crate::{Processes, unit};
 use holdfast_bridges::links;
-use holdfast_vm::{INTERFACE_PORTS, Launch, LaunchInterface, LaunchNetwork, tap_name};
+use holdfast_vm::{INTERFACE_SLOTS, Launch, LaunchInterface, LaunchNetwork, tap_name};
 use std::io;
 
 impl Processes {
@@ -45,7 +45,7 @@ pub(crate) fn all_possible(process: u64) -> Vec<LaunchInterface> {
         bridge: String::new(),
         vlans: Default::default(),
     };
-    (0..INTERFACE_PORTS)
+    (0..INTERFACE_SLOTS)
         .map(|slot| LaunchInterface { slot, network: network(slot), ..Default::default() })
         .collect()
 }

@@ -573,8 +573,13 @@ impl crate::ClusterMap {
 impl NewVm {
     /// Returns the first format that can create this VM.
     pub(crate) fn format(&self) -> crate::Format {
+        // A restored VM keeps its slots, so it may use a later slot with fewer interfaces.
+        let interfaces = &self.spec.interfaces;
+        let slots = interfaces.iter().map(|it| usize::from(it.slot) + 1).fold(interfaces.len(), usize::max);
+        let has_later_slots = slots > crate::limits::FIRST_MAX_VM_INTERFACES;
+        let has_cdrom = self.disks.iter().any(|disk| disk.is_cdrom());
         let has_new_field = self.checked_memory.is_some() || self.import_run.is_some();
-        let is_new = has_new_field || self.disks.iter().any(|disk| disk.is_cdrom());
+        let is_new = has_new_field || has_cdrom || has_later_slots;
         if is_new { crate::Format::V0_2 } else { crate::Format::FIRST }
     }
 

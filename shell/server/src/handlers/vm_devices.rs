@@ -134,7 +134,7 @@ fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
     // Reject multicast addresses, which have the lowest bit of the first byte set.
     bytes.and_then(|bytes| <[u8; 6]>::try_from(bytes).ok()).filter(|mac| mac[0] & 1 == 0).ok_or_else(|| {
         let what = format!("invalid MAC address {text:?}");
-        ApiError::new(ErrorKind::Invalid, what).hint("use the form 52:54:00:12:34:56")
+        ApiError::new(ErrorKind::Invalid, what).hint("use the form 52:54:00:12:34:56").field("mac")
     })
 }
 
@@ -639,10 +639,11 @@ fn command_to_keep(map: &ClusterMap, vm: &holdfast_cluster::Vm, device: VmDevice
 }
 
 /// Returns the bus or model of a device that cannot be unplugged from its running VM.
-fn fixed_model(vm: &holdfast_cluster::Vm, device: VmDevice) -> Option<&'static str> {
+fn fixed_model(vm: &holdfast_cluster::Vm, device: VmDevice) -> Option<String> {
     let bus = vm.spec.disks.iter().find(|disk| VmDevice::Disk(disk.volume) == device).map(|disk| disk.bus);
-    let model = vm.spec.interfaces.iter().find(|i| VmDevice::Interface(i.mac) == device).map(|i| i.model);
-    let bus = bus.filter(|bus| !bus.is_hot_pluggable()).map(|bus| bus.name());
-    let model = model.filter(|model| !model.is_hot_pluggable()).map(|model| model.name());
+    let interface = vm.spec.interfaces.iter().find(|i| VmDevice::Interface(i.mac) == device);
+    let bus = bus.filter(|bus| !bus.is_hot_pluggable()).map(|bus| bus.name().into());
+    let model =
+        interface.filter(|it| !it.model.is_hot_pluggable_in(it.slot)).map(|it| it.model.name_in(it.slot));
     vm.run.and(bus.or(model))
 }

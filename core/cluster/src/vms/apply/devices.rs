@@ -4,14 +4,14 @@
 //! Unplugging needs the guest's cooperation. A device marked for removal therefore stays attached until the
 //! host reports that the guest released it, or the process exits. Until then, the mark can be withdrawn.
 
-use super::{deletion, naming};
+use super::{check_interface_count, deletion, naming};
 use crate::apply::{Changed, Outcome};
 use crate::snapshots::apply::rollback;
 use crate::vms::{change as change_vm, check, create_derived_volume, create_volume, find, set_writer};
 use crate::{
     AddedDisk, BootDevice, ClusterMap, CommandError, DiskBus, Interface, InterfaceChange, MAX_VM_CPUS,
-    MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_MEMORY_MIB, SingleResult, Subject, Vm, VmChange, VmDevice,
-    VmDisk, VmDiskChange, VmSettings, VmSpec, networks, snapshots, volumes,
+    MAX_VM_DISKS, MAX_VM_MEMORY_MIB, SingleResult, Subject, Vm, VmChange, VmDevice, VmDisk, VmDiskChange,
+    VmSettings, VmSpec, networks, snapshots, volumes,
 };
 use crate::{ObjectType, VmResource};
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
@@ -267,7 +267,7 @@ pub(crate) fn add_interface(map: &mut ClusterMap, id: VmId, interface: Growing<I
     let vm = find_reconfigurable(map, id)?;
     check_pluggable(vm, interface.model.is_hot_pluggable(), interface.model.name())?;
     let interfaces = &vm.spec.interfaces;
-    check(VmResource::Interfaces, interfaces.len() as u64 + 1, 0, MAX_VM_INTERFACES as u64)?;
+    check_interface_count(map, interfaces.len() + 1)?;
     if interfaces.iter().any(|its| its.mac == interface.mac) {
         return Err(CommandError::NameTaken { what: ObjectType::Interface, name: mac_text(interface.mac) });
     }
@@ -276,6 +276,7 @@ pub(crate) fn add_interface(map: &mut ClusterMap, id: VmId, interface: Growing<I
     }
     check_macs_are_free(map, core::slice::from_ref(&interface))?;
     let slot = free_slot(interfaces.iter().map(|interface| interface.slot));
+    check_pluggable(vm, interface.model.is_hot_pluggable_in(slot), &interface.model.name_in(slot))?;
     change_vm(map, id, |vm| {
         let interface = Interface { slot, detaching: false, ..Interface::clone(&interface) };
         vm.spec.make_mut().interfaces.push(interface.into());
@@ -313,7 +314,7 @@ pub(crate) fn change_interface(map: &mut ClusterMap, id: VmId, change: &Interfac
     }
     // A move to or from the built-in network plugs the adapter in again.
     if new.is_bridged() != old.is_bridged() {
-        check_pluggable(vm, old.model.is_hot_pluggable(), old.model.name())?;
+        check_pluggable(vm, old.model.is_hot_pluggable_in(old.slot), &old.model.name_in(old.slot))?;
     }
     if new.is_bridged() && new.network != old.network {
         networks::check_exists(map, &new.network)?;

@@ -11,6 +11,7 @@ pub(crate) mod order;
 
 use super::imports;
 use crate::apply::{Changed, Outcome, check_limit, check_text};
+use crate::limits::FIRST_MAX_VM_INTERFACES;
 use crate::snapshots::apply::rollback;
 use crate::volumes::{self, NewVolume};
 use crate::{
@@ -157,7 +158,12 @@ fn check_spec(map: &ClusterMap, new: &NewVm) -> Result<(), CommandError> {
             check_text("text for the guest's first boot", seed, MAX_SEED_BYTES)?;
         }
     }
-    check(VmResource::Interfaces, interfaces.len() as u64, 0, MAX_VM_INTERFACES as u64)
+    check_interface_count(map, interfaces.len())
+}
+
+fn check_interface_count(map: &ClusterMap, count: usize) -> Result<(), CommandError> {
+    let most = if map.format >= crate::Format::V0_2 { MAX_VM_INTERFACES } else { FIRST_MAX_VM_INTERFACES };
+    check(VmResource::Interfaces, count as u64, 0, most as u64)
 }
 
 pub(crate) fn check(what: VmResource, given: u64, min: u64, max: u64) -> Result<(), CommandError> {

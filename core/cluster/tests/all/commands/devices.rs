@@ -104,6 +104,30 @@ fn interfaces_are_added_and_removed_by_mac_address() {
 }
 
 #[test]
+fn a_ninth_interface_needs_the_new_format_and_a_stopped_vm() {
+    let interface = |mac| Interface { mac: [mac; 6], network: USER_NETWORK.into(), ..Interface::default() };
+    let add = |mac| Command::Vm(VmCommand::AddInterface { vm: VmId(1), interface: interface(mac).into() });
+    let create = |count| {
+        let Command::Vm(VmCommand::Create(mut new)) = new_vm("web", &["a"], false) else { unreachable!() };
+        new.make_mut().spec.make_mut().interfaces = (0..count).map(|mac| interface(mac).into()).collect();
+        Command::Vm(VmCommand::Create(new))
+    };
+    assert_eq!([8, 9].map(|count| create(count).format()), [Format::FIRST, Format::V0_2]);
+
+    let mut map = cluster(2);
+    map.format = Format::FIRST;
+    ok(&mut map, create(8));
+    assert!(refused(&mut map, add(8)).contains("0 to 8 network interfaces"));
+
+    map.format = Format::V0_2;
+    let mut running = map.clone();
+    ok(&mut running, start(1, None, 1));
+    assert!(refused(&mut running, add(8)).contains("ninth or tenth slot"));
+    (8..10).for_each(|mac| drop(ok(&mut map, add(mac))));
+    assert!(refused(&mut map, add(10)).contains("0 to 10 network interfaces"));
+}
+
+#[test]
 fn each_interface_of_a_new_vm_gets_its_own_slot() {
     for (given, assigned) in [([0, 0, 0], [0, 1, 2]), ([3, 0, 5], [3, 0, 5]), ([0, 0, 1], [0, 2, 1])] {
         let mut map = cluster(2);
