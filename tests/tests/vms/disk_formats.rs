@@ -374,6 +374,7 @@ fn a_dry_run_refuses_a_truncated_file_in_every_format() {
 
     site.assert_refused("a.vdi", "supported formats");
     site.assert_refused("a.qed", "supported formats");
+    assert_hyper_v_refusals(&site);
 
     let whole = "a.qcow2 b.qcow2 c.qcow2 a.vhdx a.vhd b.vhd a.vmdk b.vmdk c.vmdk d.vmdk mbr.raw gpt.raw";
     let top = "esx-000002.vmdk";
@@ -404,4 +405,23 @@ fn a_dry_run_refuses_a_truncated_file_in_every_format() {
 
         site.write(cut, bytes);
     }
+}
+
+/// Changes `a.vhdx` into a checkpoint, and into a file with an open log that QEMU cannot replay.
+fn assert_hyper_v_refusals(site: &Site) {
+    let whole = fs::read(site.path("a.vhdx")).unwrap();
+    let number = |at: usize| u32::from_le_bytes(whole[at..][..4].try_into().unwrap()) as usize;
+
+    // The first item of the metadata has the file's parameters, and their second bit announces a parent.
+    let metadata =
+        (0..whole.len()).step_by(1 << 20).find(|at| whole[*at..].starts_with(b"metadata")).unwrap();
+    let mut checkpoint = whole.clone();
+    checkpoint[metadata + number(metadata + 48) + 4] |= 2;
+    site.write("a.avhdx", checkpoint);
+    site.assert_refused("a.avhdx", "Merge-VHD");
+
+    let mut open = whole.clone();
+    [64 << 10, 128 << 10].into_iter().for_each(|header| open[header + 48] = 1);
+    site.write("open.vhdx", open);
+    site.assert_refused("open.vhdx", "open log");
 }

@@ -27,6 +27,10 @@ pub enum DiskError {
     Encrypted,
     #[error("is a differencing VHD, which depends on another file")]
     Differencing,
+    #[error("is a Hyper-V checkpoint or another differencing VHDX, which depends on another file")]
+    Checkpoint,
+    #[error("is a VHDX with an open log: it is in use, or was not closed properly")]
+    OpenLog,
     #[error("is in use, or was not closed properly")]
     InUse,
     #[error("refers to {name:?} by a path, which may lead outside its folder")]
@@ -62,7 +66,7 @@ impl DiskError {
                 "copy the file again; if it was shortened on purpose, extend a copy with `truncate --size`"
             }
             Self::NotVmdk => "if it is a disk of another format, convert it with `qemu-img convert -O vmdk`",
-            Self::Gzip => "export the VM without compression, or convert the export with `ovftool`",
+            Self::Gzip => "unpack it with `gunzip`, or state its compression in the OVF file",
             Self::Outside { .. } => {
                 "import its VMX file with `holdfast vm import`, or clone the disk with `vmkfstools -i OLD NEW -d thin`"
             }
@@ -73,6 +77,12 @@ impl DiskError {
             Self::Differencing => "merge it with its parent first",
             Self::InUse | Self::OpenJournal => {
                 "shut the VM down; after a crash, start it in VMware and shut it down again"
+            }
+            Self::Checkpoint => {
+                "delete the VM's checkpoints in Hyper-V, or merge the file with `Merge-VHD`; then use the parent .vhdx file"
+            }
+            Self::OpenLog => {
+                "shut the VM down in Hyper-V and copy the file again, or replay the log in a copy with `qemu-img check -r all COPY`"
             }
             Self::Missing { .. } => "put all files of the disk into one folder on the host",
             Self::Cycle | Self::ParentChanged { .. } | Self::Size { .. } => {

@@ -12,11 +12,19 @@ const QCOW2_ZERO: u64 = 1;
 const QCOW2_SUBCLUSTERS: u64 = 1 << 4;
 const QCOW2_MAX_L1_BYTES: u64 = 32 << 20;
 const VHDX_REGIONS_AT: u64 = 192 << 10;
+const VHDX_HEADERS_AT: [u64; 2] = [64 << 10, 128 << 10];
+/// The first fields of the GUIDs of the metadata region, and of its item with the file's parameters.
+const VHDX_METADATA: u64 = 0x8b7c_a206;
+const VHDX_PARAMETERS: u64 = 0xcaa1_6737;
+const VHDX_HAS_PARENT: u64 = 2;
 const VHD_DIFFERENCING: u64 = 4;
 const ISO_VOLUME_AT: usize = 32 << 10;
 const MBR_PROTECTIVE: u8 = 0xee;
 /// Number of bytes at the start of a raw disk that hold its partition table. A VHDX's region table has the same size.
 const TABLE_BYTES: u64 = 64 << 10;
+
+/// The `format` of a VHDX that `qemu-img` has refused. [`check_length`] then fails only if it finds the reason.
+pub const REFUSED_VHDX: &str = "refused-vhdx";
 
 /// Checks a file that `qemu-img` has opened in this `format`. `read` returns the bytes at an offset.
 pub fn check_length<E: From<DiskError>>(
@@ -30,6 +38,13 @@ pub fn check_length<E: From<DiskError>>(
     };
     let needed = match format {
         "qcow2" => qcow2_end(read)?,
+        REFUSED_VHDX if vhdx_has_parent(|at, bytes| read(at, bytes).ok()) == Some(true) => {
+            return Err(DiskError::Checkpoint.into());
+        }
+        REFUSED_VHDX if vhdx_has_open_log(|at, bytes| read(at, bytes).ok()) => {
+            return Err(DiskError::OpenLog.into());
+        }
+        REFUSED_VHDX => 0,
         // QEMU itself checks that the data blocks lie within the file, in whole sectors. It does not check the table that
         // lists them.
         "vhdx" => {
@@ -47,6 +62,24 @@ pub fn check_length<E: From<DiskError>>(
         _ => return Ok(check_raw_length(&read(0, length.min(TABLE_BYTES))?, length)?),
     };
     Ok(need(needed, length)?)
+}
+
+/// Follows the region table and the metadata table to the file's parameters (MS-VHDX 2.2.3 and 2.6).
+fn vhdx_has_parent(read: impl Fn(u64, u64) -> Option<Vec<u8>>) -> Option<bool> {
+    let regions = read(VHDX_REGIONS_AT, TABLE_BYTES)?;
+    let region = regions[16..].chunks(32).find(|entry| little(entry, 0, 4) == VHDX_METADATA)?;
+    let start = little(region, 16, 8);
+    let items = read(start, TABLE_BYTES)?;
+    let item = items.chunks(32).find(|entry| little(entry, 0, 4) == VHDX_PARAMETERS)?;
+    let parameters = read(start.checked_add(little(item, 16, 4))?, 8)?;
+    Some(little(&parameters, 4, 4) & VHDX_HAS_PARENT != 0)
+}
+
+/// Returns true if the header with the higher sequence number has the GUID of a log (MS-VHDX 2.2.2).
+fn vhdx_has_open_log(read: impl Fn(u64, u64) -> Option<Vec<u8>>) -> bool {
+    let headers = VHDX_HEADERS_AT.into_iter().filter_map(|at| read(at, 64));
+    let current = headers.filter(|it| it.starts_with(b"head")).max_by_key(|it| little(it, 8, 8));
+    current.is_some_and(|header| header[48..].iter().any(|byte| *byte != 0))
 }
 
 /// Reads all tables, and returns the end of the last data.

@@ -13,7 +13,7 @@ mod sparse;
 pub use descriptor::{Descriptor, Extent, ExtentKind, Parent};
 pub use directory::Directory;
 pub use error::DiskError;
-pub use length::{check_length, check_raw_length};
+pub use length::{REFUSED_VHDX, check_length, check_raw_length};
 pub use sparse::{Piece, SparseHeader, Stored, compressed_data, compressed_length};
 
 /// The unit of all positions in a VMDK.

@@ -12,7 +12,7 @@ use crate::rejection::rejected;
 use crate::system::path_job::{HeldFile, refused};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Checkpoint, ImageKind};
-use holdfast_import::disk::{Descriptor, DiskError, SparseHeader, check_raw_length, names};
+use holdfast_import::disk::{Descriptor, DiskError, REFUSED_VHDX, SparseHeader, check_raw_length, names};
 use holdfast_vm::ForeignFile;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -183,8 +183,13 @@ impl ImageFile {
         if stated.is_none() {
             check_not_foreign(path, &file.opened.head)?;
         }
-        let Info { virtual_size: size, format, backing_filename, format_specific } =
-            query_info(shared, &medium, stated).await?;
+
+        // QEMU's messages do not tell a checkpoint of Hyper-V, or an open log, from damage.
+        let info = query_info(shared, &medium, stated).await;
+        if info.is_err() && file.opened.head.starts_with(b"vhdxfile") {
+            file.check_length(path, REFUSED_VHDX).await?;
+        }
+        let Info { virtual_size: size, format, backing_filename, format_specific } = info?;
         check_format(path, &format)?;
 
         // An untrusted image could use such a reference to read any file on this host.
@@ -193,7 +198,7 @@ impl ImageFile {
                 "convert it to a single file first: {PROGRAM} convert -O qcow2 {path} whole.qcow2"
             )));
         } else if size == 0 {
-            return Err(invalid(format!("{path} is empty")));
+            return Err(invalid(format!("{path} is empty")).hint("copy the file again"));
         } else if format == VMDK {
             return Err(refused(path, DiskError::Part));
         }
@@ -272,7 +277,7 @@ fn check_format(path: &str, format: &str) -> Result<(), ApiError> {
         return Ok(());
     }
     let what = format!("{path} has the format {format}; supported formats are {}", FORMATS.join(", "));
-    Err(ApiError::new(ErrorKind::Invalid, what))
+    Err(ApiError::new(ErrorKind::Invalid, what).hint(format!("convert it with `{PROGRAM} convert -O qcow2`")))
 }
 
 /// Fails if the first bytes of `source` are those of an archive, or of one of VMware's descriptions.
