@@ -69,7 +69,7 @@ export const openImport = (old: ImportVms = {}) =>
     title: "Import VMs", about: "You see what was found before anything is imported. The source is never changed.",
     fields: fields(old), verb: "Continue",
     act: ({ memory, tags, datastores, ...values }: Values) => {
-      const kept = values.source === old.source ? { names: old.names, networks: old.networks, fingerprint: old.fingerprint } : {};
+      const kept = values.source === old.source ? { names: old.names, networks: old.networks, without: old.without, fingerprint: old.fingerprint } : {};
       const request: ImportVms = { ...kept, ...withNumbers(values, "copies"), tags: splitNames(tags), settings: { memory: memory as number } };
       const pairs = ((datastores ?? []) as string[]).map((line) => line.split("="));
       if (pairs.length > 0) request.datastores = Object.fromEntries(pairs.map(([datastore, ...folder]) => [datastore, folder.join("=")]));

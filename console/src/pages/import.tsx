@@ -1,4 +1,5 @@
 // The page of an import or of its plan: what was found, the choices, the progress and the results.
+import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { Buttons } from "../actions.js";
 import { checkImport, draft, openImport, openLogin } from "../actions/import.js";
@@ -10,7 +11,7 @@ import { NotFound, Section, State, Text } from "../parts.js";
 import { go } from "../place.js";
 import { all, link, one, readOnlyReason } from "../store.js";
 import { type Column, Table } from "../table.js";
-import type { ApiError, ImportReport, ImportState, ImportVms, ImportedVm, Task } from "../types.js";
+import type { ApiError, ImportReport, ImportState, ImportVms, ImportedVm, SourceDevice, Task } from "../types.js";
 
 const POLL_MS = 1000;
 /** A longer list of VMs is folded. */
@@ -24,7 +25,7 @@ const TONES = {
 const isHere = (it: ImportedVm) => it.state === "imported" || it.state === "already-imported";
 const label = (it: ImportedVm) => it.original_name || it.key;
 // The page has its own way to choose a network.
-const errorText = ({ detail, hint, field }: ApiError) => (hint && field !== "networks" ? `${detail} – ${hint}` : detail);
+const errorText = ({ detail, hint, field }: ApiError) => (hint && field !== "networks" ? `${detail} – ${hint.replace(/with `without` \S+$/, "by unticking under Hardware")}` : detail);
 const sum = (vms: ImportedVm[], of: (it: ImportedVm) => number) => vms.reduce((total, it) => total + of(it), 0);
 const duration = (ms: number) => span(Math.max(ms, 1000));
 
@@ -53,16 +54,18 @@ function Result({ of: { state, progress } }: { of: ImportedVm }) {
   return <><State of={state} tone={TONES[state]} />{hasBar && <progress max={progress.total_bytes} value={progress.done_bytes} aria-label={state} />}</>;
 }
 
-function Hardware({ of: { vm, source_networks, boot_disk } }: { of: ImportedVm }) {
+function Hardware({ of: { vm, source_networks, boot_disk }, devices }: { of: ImportedVm; devices?: ComponentChildren }) {
   if (!vm) return null;
+  const order = (vm.boot?.length ? vm.boot : ["disk"]).map((it) => (it === "disk" && boot_disk ? `disk ${boot_disk}` : it));
   const parts = [vm.windows && "Windows", vm.cpus && count(vm.cpus, "CPU"), vm.memory && bytes(vm.memory), count(vm.disks?.length ?? 0, "disk")];
   return (
     <details>
       <summary>{parts.filter(Boolean).join(", ")}</summary>
       <ul>
-        <li>{vm.uefi ? "UEFI" : "BIOS"}{vm.secure_boot && ", Secure Boot"}{vm.tpm && ", TPM"}{boot_disk && `, boots from ${boot_disk}`}</li>
+        <li>{vm.uefi ? "UEFI" : "BIOS"}{vm.secure_boot && ", Secure Boot"}{vm.tpm && ", TPM"}, boots from {order.join(", then ")}</li>
         {vm.disks?.map((disk, at) => <li key={at}>Disk {at + 1}: {[disk.size && bytes(disk.size), disk.bus, disk.source].filter(Boolean).join(", ")}</li>)}
         {vm.interfaces?.map((it, at) => <li key={at}>{source_networks[at]} → {[it.network, it.mac, it.model, it.down && "link down"].filter(Boolean).join(", ")}</li>)}
+        {devices}
       </ul>
     </details>
   );
@@ -70,7 +73,7 @@ function Hardware({ of: { vm, source_networks, boot_disk } }: { of: ImportedVm }
 
 const Name = ({ of }: { of: ImportedVm }) => (isHere(of) || of.state === "awaits-last-run" ? <a href={`/vms/${of.name}`}>{of.name}</a> : <>{of.name}</>);
 
-function VmTable({ vms, original = label, name = (it) => <Name of={it} /> }: { vms: ImportedVm[] } & Partial<Record<"original" | "name", Column<ImportedVm>["show"]>>) {
+function VmTable({ vms, original = label, name = (it) => <Name of={it} />, devices }: { vms: ImportedVm[] } & Partial<Record<"original" | "name" | "devices", Column<ImportedVm>["show"]>>) {
   const ms = (it: ImportedVm) => it.elapsed_ms ?? it.estimated_ms;
   return (
     <Table rows={vms} id={(it) => it.key} empty="" texts
@@ -78,7 +81,7 @@ function VmTable({ vms, original = label, name = (it) => <Name of={it} /> }: { v
         { title: "Original", by: label, show: original },
         { title: "Name", by: (it) => it.name, show: name },
         { title: "Result", by: (it) => it.state, show: (it) => <Result of={it} /> },
-        { title: "Hardware", by: () => "", show: (it) => <Hardware of={it} />, wide: true },
+        { title: "Hardware", by: () => "", show: (it) => <Hardware of={it} devices={devices?.(it)} />, wide: true },
         { title: "To read", by: (it) => it.read_bytes, show: (it) => it.read_bytes > 0 && bytes(it.read_bytes), right: true, wide: true },
         { title: "Time", by: (it) => ms(it) ?? 0, show: (it) => ms(it) != null && duration(ms(it)!), right: true, wide: true },
       ]} />
@@ -137,13 +140,15 @@ async function startImport(request: ImportVms, vms: ImportedVm[]) {
   go(`/imports/${id}`);
 }
 
-/** A finished plan with its choices. A changed name or network needs another check, so that the page shows what is imported. */
+/** A finished plan with its choices. A changed name, network or device needs another check, so that the page shows what is imported. */
 function Choices({ vms }: { vms: ImportedVm[] }) {
   const { request, ticks } = draft.value!;
   const [checked] = useState(request);
   const [isBusy, setBusy] = useState(false);
   const change = (part: ImportVms) => (draft.value = { ...draft.value!, request: { ...draft.value!.request, ...part } });
   const tick = (them: ImportedVm[], is: boolean) => (draft.value = { ...draft.value!, ticks: { ...draft.value!.ticks, ...Object.fromEntries(them.map((it) => [it.key, is])) } });
+  const entry = (it: ImportedVm, device: SourceDevice) => `${it.key}/${device.name}`;
+  const keep = (name: string, is: boolean) => change({ without: [...(request.without ?? []).filter((other) => other !== name), ...(is ? [] : [name])] });
   const send = (act: () => Promise<void>) => () => (setBusy(true), act().catch(showError).finally(() => setBusy(false)));
   const chosen = vms.filter((it) => !isHere(it) && (ticks[it.key] ?? it.state === "ready"));
   const canImport = request === checked && chosen.length > 0;
@@ -157,7 +162,12 @@ function Choices({ vms }: { vms: ImportedVm[] }) {
           name={(it) => isHere(it) ? <Name of={it} /> : (
             <input aria-label={`Name for ${label(it)}`} value={request.names?.[it.key] ?? it.name} spellcheck={false}
               onInput={(event) => change({ names: { ...request.names, [it.key]: event.currentTarget.value } })} />
-          )} />
+          )}
+          devices={(it) => !isHere(it) && it.devices?.map((device) => (
+            <li key={device.name}>
+              <label><input type="checkbox" name={entry(it, device)} checked={!request.without?.includes(entry(it, device))} onChange={(event) => keep(entry(it, device), event.currentTarget.checked)} /> Import {device.name} ({device.detail})</label>
+            </li>
+          ))} />
       </Section>
       <Differences vms={vms} />
       <div class="selection">

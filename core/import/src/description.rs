@@ -1,7 +1,7 @@
 //! The facts about a VM under its old hypervisor, in the same terms for every format.
 
 use crate::{FileName, Reference, Refusal, printable};
-use alloc::{format, string::String, vec::Vec};
+use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 use holdfast_settings::{BootDevice, DiskBus, InterfaceModel, mac_text};
 
 /// Maximum number of devices of a VM. It bounds memory; the cluster allows fewer.
@@ -27,6 +27,8 @@ pub struct Description {
     /// The disks in the order of controller, then unit.
     pub disks: Vec<Disk>,
     pub interfaces: Vec<Interface>,
+    /// The disks and interfaces that are missing from these lists, because they cannot be imported.
+    pub(crate) immovable: Vec<Immovable>,
     pub(crate) annotation: String,
     pub(crate) guest: Guest,
     /// The UUID as the guest displays it.
@@ -48,6 +50,13 @@ pub struct Description {
     pub(crate) changed: Vec<String>,
 }
 
+/// A device that cannot be imported.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Immovable {
+    pub label: String,
+    pub refusal: Refusal,
+}
+
 /// The kind of operating system in a VM.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Guest {
@@ -61,12 +70,14 @@ pub(crate) enum Guest {
 /// A hard disk of the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disk {
-    /// The name under which the operator knows the disk, such as `scsi0:1` or `vda`.
+    /// The name under which the operator knows the disk, such as `scsi0:1` or `vda`. It is unique in its VM.
     pub label: String,
     pub source: DiskSource,
     pub(crate) bus: Model<DiskBus>,
     pub(crate) read_only: bool,
     pub(crate) boot_order: Option<u32>,
+    /// The change of its behaviour, as the end of a sentence that begins with its name.
+    pub(crate) change: Option<&'static str>,
 }
 
 /// The place of a disk's data.
@@ -112,6 +123,8 @@ pub(crate) enum Model<T> {
 /// A network interface of the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interface {
+    /// The name under which the operator knows the interface, such as `ethernet0` or `net0`. It is unique in its VM.
+    pub label: String,
     /// The name of its network in the source.
     pub network: String,
     pub mac: Option<[u8; 6]>,
@@ -140,7 +153,7 @@ impl Description {
         if self.memory == 0 {
             return Err(Refusal::malformed("it does not say how much memory it has"));
         }
-        if self.disks.len().max(self.interfaces.len()) > MAX_DEVICES {
+        if self.disks.len().max(self.interfaces.len()).max(self.immovable.len()) > MAX_DEVICES {
             return Err(Refusal::too_many_devices());
         }
         self.name = name.into();
@@ -149,10 +162,37 @@ impl Description {
             .into_iter()
             .chain(&mut self.left_out)
             .chain(&mut self.changed)
-            .chain(self.disks.iter_mut().map(|disk| &mut disk.label))
             .chain(self.interfaces.iter_mut().map(|interface| &mut interface.network));
         texts.for_each(|text| *text = printable(text));
+        self.make_labels_unique();
         Ok(self)
+    }
+
+    /// Numbers the repetitions of a label. An OVF descriptor need not state the addresses of its drives.
+    fn make_labels_unique(&mut self) {
+        let labels = (self.disks.iter_mut().map(|disk| &mut disk.label))
+            .chain(self.interfaces.iter_mut().map(|interface| &mut interface.label))
+            .chain(self.immovable.iter_mut().map(|device| &mut device.label));
+        let mut taken = BTreeSet::new();
+        for label in labels {
+            // These characters separate the entries of `without`, and their parts.
+            let stem = printable(label).replace(['/', ','], "-");
+            label.clone_from(&stem);
+            let mut number = 1;
+            while !taken.insert(label.to_ascii_lowercase()) {
+                number += 1;
+                *label = format!("{stem}-{number}");
+            }
+        }
+    }
+
+    /// Returns a device that can be imported. Notes any other as an obstacle.
+    pub(crate) fn movable<T>(&mut self, label: &str, device: Result<T, Refusal>) -> Option<T> {
+        device.map_err(|refusal| self.immovable.push(Immovable { label: label.into(), refusal })).ok()
+    }
+
+    pub(crate) fn boot_disk(&self) -> Option<&Disk> {
+        self.disks.iter().min_by_key(|disk| (disk.boot_order.is_none(), disk.boot_order))
     }
 }
 
@@ -187,6 +227,14 @@ impl DiskSource {
             Self::Path { path, .. } => Some(path),
             Self::Blank { .. } => None,
         }
+    }
+}
+
+impl<T> Model<T> {
+    /// Returns the first available model of a list. An appliance may state all that it has drivers for.
+    pub(crate) fn first_of(list: &str, recognise: fn(&str) -> Self) -> Self {
+        let mut models = list.split(|c: char| c == ',' || c.is_whitespace()).map(recognise);
+        models.find(|model| matches!(model, Self::Available(_))).unwrap_or_else(|| recognise(list))
     }
 }
 

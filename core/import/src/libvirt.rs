@@ -60,10 +60,8 @@ fn describe(domain: Node<'_>) -> Result<Description, Refusal> {
     let loader = os.and_then(|os| child(os, "loader"));
     let has_uefi_loader =
         loader.is_some_and(|it| it.attribute("type") == Some("pflash") || left_out::is_ovmf(it));
-    Ok(Description {
+    let mut vm = Description {
         format: Format::Libvirt,
-        disks: disks.into_iter().map(|it| disk(devices, it)).collect::<Result<_, _>>()?,
-        interfaces: children(devices, "interface").map(interface).collect::<Result<_, _>>()?,
         annotation: field(domain, "description").unwrap_or_default().into(),
         guest,
         uuid: field(domain, "uuid").map(|it| identifier(it, "UUID")).transpose()?.map(u128::from_be_bytes),
@@ -78,7 +76,19 @@ fn describe(domain: Node<'_>) -> Result<Description, Refusal> {
         boot: os.map(boot).filter(|order| !order.is_empty()).unwrap_or_else(|| boot_by_device(devices)),
         left_out,
         ..Description::default()
-    })
+    };
+
+    for node in disks {
+        let disk = vm.movable(label(node), disk(devices, node));
+        vm.disks.extend(disk);
+    }
+    // libvirt gives the interfaces of a running domain these aliases.
+    for (position, node) in children(devices, "interface").enumerate() {
+        let label = format!("net{position}");
+        let interface = vm.movable(&label, interface(node, &label));
+        vm.interfaces.extend(interface);
+    }
+    Ok(vm)
 }
 
 /// Returns the guest's system. Hyper-V settings or a clock in local time count only if the system is not named.
@@ -216,11 +226,12 @@ fn disk<'a>(devices: Node<'a>, disk: Node<'a>) -> Result<Disk, Refusal> {
         },
         bus: Model::controller(controller.and_then(|it| it.attribute("model")).unwrap_or(bus)),
         read_only: has("readonly"),
+        change: None,
         boot_order: attribute(disk, "boot", "order").map(rank).transpose()?,
     })
 }
 
-fn interface(node: Node<'_>) -> Result<Interface, Refusal> {
+fn interface(node: Node<'_>, label: &str) -> Result<Interface, Refusal> {
     let source = |name| attribute(node, "source", name);
     let (network, link) =
         match (source("bridge"), source("network"), node.attribute("type").unwrap_or("user")) {
@@ -230,6 +241,7 @@ fn interface(node: Node<'_>) -> Result<Interface, Refusal> {
             (None, None, kind) => (source("dev").unwrap_or(kind).into(), Link::Unknown),
         };
     Ok(Interface {
+        label: label.into(),
         network,
         link,
         mac: attribute(node, "mac", "address").map(|text| identifier(text, "MAC address")).transpose()?,

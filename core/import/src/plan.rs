@@ -2,15 +2,23 @@
 
 mod advice;
 
+pub use advice::grown_disk;
+
 use crate::description::{Guest, Link, Model};
-use crate::{Choice, Description, Disk, DiskSource, Interface, Refusal};
+use crate::{Choice, Description, Disk, DiskSource, Format, Interface, Refusal};
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
-use holdfast_settings::{DiskBus, HOST_CPU, InterfaceModel, QEMU_BLOCK_SIZE, USER_NETWORK, VmSettingsPatch};
+use holdfast_settings::{
+    BootDevice, DiskBus, HOST_CPU, InterfaceModel, QEMU_BLOCK_SIZE, USER_NETWORK, VmSettingsPatch,
+};
 
 /// Maximum length of a proposed name. It must not exceed the cluster's limit for names.
 pub const MAX_NAME_CHARS: usize = 63;
 /// Maximum length of a note. It must not exceed the cluster's limit for notes.
 pub const MAX_NOTE_BYTES: usize = 1000;
+/// Maximum number of disks of a planned VM. It must equal the cluster's limit.
+pub const MAX_DISKS: usize = 16;
+/// Maximum number of interfaces of a planned VM. It must equal the cluster's limit.
+pub const MAX_INTERFACES: usize = 10;
 const MIB: u64 = 1 << 20;
 
 /// The operator's decisions, which override the description.
@@ -38,20 +46,27 @@ pub struct Network {
 }
 
 /// The VM to create. A missing UUID or MAC address is to be generated.
+///
+/// With `refusals`, it is only a draft for further checks. A draft lacks the devices that cannot move or exceed a limit,
+/// and the interfaces without a network. Its name is empty if none can be derived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub name: String,
     pub note: String,
     pub uuid: Option<u128>,
     pub settings: VmSettingsPatch,
+    /// The disks, in the order of [`Description::disks`].
     pub disks: Vec<PlannedDisk>,
     pub interfaces: Vec<PlannedInterface>,
     pub differences: Differences,
+    /// All reasons why the VM cannot be created like this.
+    pub refusals: Vec<Refusal>,
 }
 
 /// A disk of the new VM.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedDisk {
+    /// The name of the source's device, such as `scsi0:1`.
     pub label: String,
     pub source: DiskSource,
     pub bus: DiskBus,
@@ -84,27 +99,46 @@ pub struct Differences {
     pub boot_disk: Option<String>,
 }
 
-/// Returns the VM that `vm` becomes in a cluster with `networks`.
-pub fn plan(vm: &Description, choices: &Choices, networks: &[Network]) -> Result<Plan, Refusal> {
-    let name = choices.name.clone().or_else(|| proposed_name(&vm.name)).ok_or_else(|| {
-        Refusal::new(
-            format!("no name can be derived from {:?}", vm.name),
-            "choose one of a-z, 0-9 and hyphens with `name`",
-        )
-        .needing(Choice::Name)
-    })?;
+/// Returns the VM that `vm` becomes in a cluster with `networks`, or its draft with every obstacle.
+pub fn plan(vm: &Description, choices: &Choices, networks: &[Network]) -> Plan {
+    let settings = settings(vm, &choices.settings);
+    let mut plan = Plan {
+        name: choices.name.clone().or_else(|| proposed_name(&vm.name)).unwrap_or_default(),
+        note: note(vm),
+        uuid: vm.uuid.filter(|_| !choices.new_identity),
+        disks: disks(vm, choices.bus, settings.uefi == Some(true)),
+        interfaces: Vec::new(),
+        settings,
+        differences: Differences::default(),
+        refusals: Vec::new(),
+    };
+
+    plan.refusals = device_refusals(vm, &plan);
+    if plan.name.is_empty() {
+        let what = format!("no name can be derived from {:?}", vm.name);
+        let hint = "choose one of a-z, 0-9 and hyphens with `name`";
+        plan.refusals.push(Refusal::new(what, hint).needing(Choice::Name));
+    }
 
     // Refuse more networks than interfaces. A VM without any interface only gets a note, at the end.
     if let Some(extra) =
         choices.networks_in_order.get(vm.interfaces.len()).filter(|_| !vm.interfaces.is_empty())
     {
         let what = format!("it has no interface for the network {extra}");
-        return Err(Refusal::new(what, "name one network for each interface").needing(Choice::Networks));
+        let hint = "name at most one network for each interface with `interface_networks`";
+        plan.refusals.push(Refusal::new(what, hint).needing(Choice::Networks));
     }
 
-    let interface = |(position, old): (usize, &Interface)| {
-        Ok(PlannedInterface {
-            network: choices.network_for(position, old, networks)?,
+    // An interface without a network stays until the differences are known, because these concern it too.
+    for (position, old) in vm.interfaces.iter().enumerate() {
+        let network = choices.network_for(position, old, networks).unwrap_or_else(|refusal| {
+            if !plan.refusals.contains(&refusal) {
+                plan.refusals.push(refusal);
+            }
+            String::new()
+        });
+        plan.interfaces.push(PlannedInterface {
+            network,
             mac: old.mac.filter(|mac| !choices.new_identity && *mac != [0; 6]),
             model: choices.model.unwrap_or(match old.model {
                 Model::Available(model) => model,
@@ -112,27 +146,68 @@ pub fn plan(vm: &Description, choices: &Choices, networks: &[Network]) -> Result
                 Model::Other(_) => InterfaceModel::E1000e,
             }),
             down: old.down,
-        })
-    };
-
-    let settings = settings(vm, &choices.settings);
-    let uefi = settings.uefi == Some(true);
-    let mut plan = Plan {
-        name,
-        note: note(vm),
-        uuid: vm.uuid.filter(|_| !choices.new_identity),
-        disks: disks(vm, choices.bus, uefi),
-        interfaces: vm.interfaces.iter().enumerate().map(interface).collect::<Result<_, Refusal>>()?,
-        settings,
-        differences: Differences::default(),
-    };
+        });
+    }
 
     plan.differences = advice::differences(vm, &plan);
     if vm.interfaces.is_empty() && choices.networks.len() + choices.networks_in_order.len() > 0 {
         let unused = "the chosen networks, because it has no interface; `holdfast vm interface add` adds one";
         plan.differences.left_out.push(unused.into());
     }
-    Ok(plan)
+
+    if !plan.refusals.is_empty() {
+        plan.interfaces.retain(|interface| !interface.network.is_empty());
+        plan.interfaces.truncate(MAX_INTERFACES);
+        plan.disks.truncate(MAX_DISKS);
+    }
+    plan
+}
+
+/// Returns the obstacles that lie in the devices of `vm`, and in their number.
+fn device_refusals(vm: &Description, plan: &Plan) -> Vec<Refusal> {
+    let mut all = Vec::new();
+    let mut refuse = |label: &str, Refusal { what, hint, .. }: Refusal| {
+        all.push(Refusal::new(what, plan.or_without(&hint, label)).needing(Choice::Without));
+    };
+    vm.immovable.iter().for_each(|device| refuse(&device.label, device.refusal.clone()));
+
+    // The copies of a file that is attached twice would diverge. In OVF, each drive gets its own copy anyway.
+    let mut users = BTreeMap::new();
+    for disk in vm.disks.iter().filter(|_| vm.format != Format::Ovf) {
+        if let Some(other) = users.insert(disk.source.file(), &disk.label) {
+            let what =
+                format!("{} uses the same file as {other}, but each would get its own copy", disk.label);
+            refuse(&disk.label, Refusal::new(what, "detach one of them at the source"));
+        }
+    }
+
+    let disks = Vec::from_iter(vm.disks.iter().map(|disk| &*disk.label));
+    let interfaces = Vec::from_iter(vm.interfaces.iter().map(|interface| &*interface.label));
+    for (labels, most, noun) in [(disks, MAX_DISKS, "disks"), (interfaces, MAX_INTERFACES, "interfaces")] {
+        let Some(excess) = labels.get(most..).filter(|excess| !excess.is_empty()) else { continue };
+        let what = format!("it has {} {noun}, and a virtual machine can have {most}", labels.len());
+        let last = Vec::from_iter(excess.iter().map(|label| plan.entry(label))).join(",");
+        let hint = format!("leave {} out, for example with `without` {last}", excess.len());
+        all.push(Refusal::new(what, hint).needing(Choice::Without));
+    }
+
+    if vm.disks.is_empty() && vm.immovable.is_empty() {
+        let hint = "name fewer disks with `without`, or leave the virtual machine out with `except`";
+        all.push(Refusal::new("it has no disk, and a virtual machine needs one", hint));
+    }
+    all
+}
+
+impl Plan {
+    /// Extends the `hint` of a device's refusal by the way to leave that device out.
+    pub fn or_without(&self, hint: &str, label: &str) -> String {
+        format!("{hint}; or leave the device out with `without` {}", self.entry(label))
+    }
+
+    /// Returns the entry of `without` for a device. It names the VM, so that it also works in a request for many.
+    fn entry(&self, label: &str) -> String {
+        if self.name.is_empty() { label.into() } else { format!("{}/{label}", self.name) }
+    }
 }
 
 /// Converts a foreign name to the characters that Holdfast allows. Returns `None` if nothing remains.
@@ -197,7 +272,7 @@ fn settings(vm: &Description, chosen: &VmSettingsPatch) -> VmSettingsPatch {
         secure_boot: chosen.secure_boot.or(Some(vm.secure_boot && uefi)),
         tpm: chosen.tpm.or(Some(vm.tpm && uefi)),
         windows: chosen.windows.or(Some(vm.guest != Guest::Other)),
-        boot: chosen.boot.clone().or_else(|| Some(vm.boot.clone())),
+        boot: chosen.boot.clone().or_else(|| Some(boot_order(vm))),
         cpu: chosen.cpu.clone().or_else(|| vm.has_host_cpu.then(|| HOST_CPU.into())),
         // Some databases refuse a disk whose block size has changed.
         physical_block_size: chosen.physical_block_size.or(Some(QEMU_BLOCK_SIZE)),
@@ -205,14 +280,22 @@ fn settings(vm: &Description, chosen: &VmSettingsPatch) -> VmSettingsPatch {
     }
 }
 
-fn boot_disk(vm: &Description) -> Option<&Disk> {
-    vm.disks.iter().min_by_key(|disk| (disk.boot_order.is_none(), disk.boot_order))
+/// Returns the kinds of boot devices. VMware tries the disks after the listed devices, and libvirt does not.
+fn boot_order(vm: &Description) -> Vec<BootDevice> {
+    let has_implied_disk = vm.format != Format::Libvirt && !vm.boot.is_empty();
+    let mut order = Vec::new();
+    for device in vm.boot.iter().copied().chain(has_implied_disk.then_some(BootDevice::Disk)) {
+        if !order.contains(&device) {
+            order.push(device);
+        }
+    }
+    order
 }
 
 /// Plans the disks. A `chosen` bus applies to all of them. Otherwise, if the firmware cannot boot from the boot disk's
 /// bus, all disks on that bus move to SATA. They thus keep their order, and the boot loader still finds a second disk.
 fn disks(vm: &Description, chosen: Option<DiskBus>, uefi: bool) -> Vec<PlannedDisk> {
-    let boot_bus = boot_disk(vm).map(|disk| &disk.bus);
+    let boot_bus = vm.boot_disk().map(|disk| &disk.bus);
     let planned = |disk: &Disk| {
         let bus = chosen.unwrap_or(match disk.bus {
             Model::Available(bus) if bus.can_boot(uefi) || Some(&disk.bus) != boot_bus => bus,

@@ -19,6 +19,8 @@ pub struct Refusal {
 pub enum Choice {
     Name,
     Networks,
+    /// The devices to leave out.
+    Without,
 }
 
 impl Refusal {
@@ -37,7 +39,7 @@ impl Refusal {
     }
 
     pub(crate) fn too_many_devices() -> Self {
-        Self::new("it has too many devices", "remove those that it does not need")
+        Self::new("it has too many devices", "remove those that it does not need from its description")
     }
 
     pub(crate) fn not_x86(architecture: &str) -> Self {

@@ -1,5 +1,7 @@
 //! Imports a descriptor of each format, and variants of it.
 
+mod devices;
+
 use crate::*;
 use alloc::{format, string::String, vec::Vec};
 use holdfast_settings::DiskBus::{LsiSas, Pvscsi, Sata, Virtio, VirtioScsi};
@@ -12,11 +14,18 @@ const XML: &str = include_str!("../testdata/domain.xml");
 const UUID: u128 = 0x00112233_4455_6677_8899_aabbccddeeff;
 const SWAPPED_UUID: u128 = 0x33221100_5544_7766_8899_aabbccddeeff;
 
-fn import_with(text: impl AsRef<[u8]>, position: usize, mut choices: Choices) -> Result<Plan, Refusal> {
+/// Plans the VM at `position` without the devices that have these labels.
+fn draft(text: &[u8], position: usize, mut choices: Choices, without: &[&str]) -> Result<Plan, Refusal> {
     let on = |name: &str, vlan| Network { name: name.into(), bridge: "br0".into(), vlan, trunk: None };
     choices.networks.insert("dvportgroup-21".into(), "dmz".into());
-    let vm = parse(text.as_ref(), "/vmfs/volumes/ds1/dc")?.remove(position).description?;
-    plan(&vm, &choices, &[on("dmz", Some(20)), on("lan", None)])
+    let mut vm = parse(text, "/vmfs/volumes/ds1/dc")?.remove(position).description?;
+    vm.leave_out(&Vec::from_iter(without.iter().map(|label| String::from(*label))));
+    Ok(plan(&vm, &choices, &[on("dmz", Some(20)), on("lan", None)]))
+}
+
+fn import_with(text: impl AsRef<[u8]>, position: usize, choices: Choices) -> Result<Plan, Refusal> {
+    let plan = draft(text.as_ref(), position, choices, &[])?;
+    plan.refusals.first().cloned().map_or(Ok(plan), Err)
 }
 
 fn import(text: impl AsRef<[u8]>) -> Plan {
@@ -168,7 +177,7 @@ fn a_doubtful_source_is_refused_with_its_reason() {
 
     for (text, why) in [
         (VMX.replace("fast", "C:|5Cfast"), "another machine"),
-        (VMX.replace("fast", "data"), "scsi1:0 is shared"),
+        (VMX.replace("fast", "data"), "nvme0:0 uses the same file as scsi1:0"),
         (VMX.replace("scsi-hardDisk", "scsi-passthru-rdm"), "raw device"),
         (VMX.replace("vmState = \"", "vmState = \"dc.vmss"), "suspended"),
         (VMX.replace("vtpm", "#"), "encrypted"),
@@ -183,7 +192,7 @@ fn a_doubtful_source_is_refused_with_its_reason() {
         (OVF.replace("o:fileRef=\"f1\"", "o:fileRef=\"f9\""), "lacks the disk"),
         (OVF.replace("o:fileRef=\"f1\"", "o:populatedSize=\"9\""), "lacks the disk"),
         (OVF.replace("o:fileRef=\"f1\"", "o:parentRef=\"web\""), "parent disk"),
-        (OVF.replace("/disk/web", "/disk/db"), "is shared"),
+        (OVF.replace("DiskSection", "SharedDiskSection").replace("<Disk ", "<SharedDisk "), "is shared"),
         (OVF.replace("\"f3\"", "\"f1\""), "have the ID"),
         (OVF.replace("2^30", "2^63"), "not a size"),
         (OVF.replace("</Envelope>", ""), "incomplete"),

@@ -24,19 +24,11 @@ impl fmt::Display for Address {
     }
 }
 
-/// Gives `vm` its disks in the order of their addresses. Adds a note for the operator if the boot disk is a guess.
+/// Gives `vm` its disks in the order of their addresses.
 pub(crate) fn attach(vm: &mut Description, mut disks: Vec<(Address, Disk)>) {
     disks.sort_by_key(|(at, _)| {
         (CONTROLLERS.iter().position(|kind| *kind == at.kind), at.controller, at.unit)
     });
-    if let [(first, _), .., (last, _)] = &disks[..]
-        && first.kind != last.kind
-        && disks.iter().all(|(_, disk)| disk.boot_order.is_none())
-    {
-        vm.changed.push(format!(
-            "It has several kinds of controllers and names no boot disk, so {first} is tried first."
-        ));
-    }
     vm.disks = disks.into_iter().map(|(_, disk)| disk).collect();
 }
 
@@ -58,14 +50,13 @@ pub(crate) fn guest_uuid(
     Ok(u128::from_be_bytes(bytes))
 }
 
-/// Notes what changes for a disk in a mode other than `persistent`.
-pub(crate) fn note_mode(vm: &mut Description, disk: Address, mode: &str) {
+/// Returns what changes for a disk in a mode other than `persistent`.
+pub(crate) fn change_of_mode(mode: &str) -> Option<&'static str> {
     let mode = mode.to_ascii_lowercase();
     if mode.contains("nonpersistent") {
-        vm.changed
-            .push(format!("The disk {disk} now keeps its changes; VMware discarded them at each power-off."));
-    } else if mode.contains("independent") {
-        vm.changed.push(format!("The disk {disk} was independent; snapshots and backups now include it."));
+        Some("now keeps its changes; VMware discarded them at each power-off")
+    } else {
+        mode.contains("independent").then_some("was independent; snapshots and backups now include it")
     }
 }
 

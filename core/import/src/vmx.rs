@@ -163,9 +163,10 @@ impl Vmx {
                 vm.left_out
                     .extend(file.map(|file| format!("the disk {file}, because {device} is not present")));
             } else if let Some(at) = address(device) {
-                disks.extend(self.drive(vm, device, at, folder)?.map(|disk| (at, disk)));
+                let drive = self.drive(vm, device, at, folder);
+                disks.extend(vm.movable(device, drive).flatten().map(|disk| (at, disk)));
             } else if let Some(Ok(number)) = device.strip_prefix("ethernet").map(str::parse::<u32>) {
-                interfaces.push((number, self.interface(device)?));
+                interfaces.extend(vm.movable(device, self.interface(device)).map(|it| (number, it)));
             } else {
                 vm.left_out.extend(self.other_device(device));
             }
@@ -197,7 +198,7 @@ impl Vmx {
         if !["disk", "plaindisk"].contains(&&*kind) && !kind.ends_with("-harddisk") {
             return Err(Refusal::new(
                 format!("{device} is a raw device of the host ({kind})"),
-                "convert it to a virtual disk in VMware, or remove it",
+                "convert it to a virtual disk in VMware",
             ));
         }
 
@@ -214,7 +215,6 @@ impl Vmx {
             ));
         }
 
-        vmware::note_mode(vm, at, self.of(device, "mode").unwrap_or_default());
         let file = file.ok_or_else(|| Refusal::malformed(format!("{device} names no file")))?;
 
         let model = if at.kind == "scsi" { self.of(&controller, "virtualdev") } else { None };
@@ -224,6 +224,7 @@ impl Vmx {
             source: DiskSource::Vmdk(Reference::in_folder(file, folder)?),
             bus: Model::controller(model.unwrap_or(at.kind)),
             read_only: false,
+            change: self.of(device, "mode").and_then(vmware::change_of_mode),
             boot_order: ranks
                 .find(|(_, name)| name.trim().eq_ignore_ascii_case(device))
                 .map(|(rank, _)| rank),
@@ -241,6 +242,7 @@ impl Vmx {
         let named = ["dvs.portgroupid", "opaquenetwork.id", "networkname"].into_iter().find_map(get);
         let custom = get("vnet").filter(|_| connection.eq_ignore_ascii_case("custom"));
         Ok(Interface {
+            label: device.into(),
             network: unescape(named.or(custom).unwrap_or(connection), b'%', encoding_rs::UTF_8),
             link: if named.is_none() && connection.eq_ignore_ascii_case("nat") {
                 Link::Nat

@@ -34,6 +34,10 @@ pub struct ImportVms {
     pub only: Vec<String>,
     /// The virtual machines to leave out, named in the same way.
     pub except: Vec<String>,
+    /// The disks and interfaces to leave out, each as `VM/DEVICE`, or as `DEVICE` if one virtual machine is selected.
+    /// `VM` is as in `only`. `DEVICE` is a name from the `devices` of a plan, such as `scsi0:3`, or a MAC address.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub without: Vec<String>,
     /// The new name, if there is only one virtual machine. Defaults to a form of the original name.
     pub name: Option<String>,
     /// New names, by key or by original name.
@@ -106,7 +110,10 @@ pub struct ImportedVm {
     pub is_continued: bool,
     /// The virtual machine that is created; null if that is not known. The disks have sizes once they are checked.
     pub vm: Option<CreateVm>,
-    /// The source's name for the network of each interface.
+    /// Its disks and interfaces at the source.
+    #[serde(default)]
+    pub devices: Vec<SourceDevice>,
+    /// The source's name for the network of each interface that is not left out.
     pub source_networks: Vec<String>,
     /// Changes to make in the guest, so that it boots and has a network on its new hardware.
     pub preparations: Vec<String>,
@@ -126,6 +133,17 @@ pub struct ImportedVm {
     pub elapsed_ms: Option<u64>,
     /// The progress of the current step.
     pub progress: Option<Progress>,
+}
+
+/// A disk or an interface of a virtual machine at its source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SourceDevice {
+    /// The name by which `without` leaves it out, such as `scsi0:3`, `ethernet9` or `vdb`.
+    pub name: String,
+    /// The file of a disk, or the network of an interface.
+    pub detail: String,
+    /// True if the request leaves it out.
+    pub is_left_out: bool,
 }
 
 /// The step that the import of a virtual machine has reached.

@@ -1,10 +1,11 @@
-//! Gives one file to every parser of an import: OVF, VMX, libvirt's XML, manifests and disk images.
+//! Gives one file to every parser of an import: OVF, VMX, libvirt's XML, manifests, disk images, gzip and chunks.
 //!
 //! Besides panics, it finds file names that leave their folder, lost disks, and control characters in messages.
 
+use holdfast_control::imports::gunzip;
 use holdfast_import::disk::{self, Descriptor, Directory, DiskError, SparseHeader, Stored};
 use holdfast_import::{
-    Choices, Description, Differences, DiskSource, Format, Manifest, PackagedFile, Places, Reference,
+    Choices, Chunks, Description, Differences, DiskSource, Format, Manifest, PackagedFile, Places, Reference,
     Refusal, Scope,
 };
 use std::ops::Range;
@@ -25,6 +26,36 @@ pub fn run(input: &[u8]) -> usize {
         + usize::from(Manifest::parse(input).inspect_err(check_refusal).is_ok())
         + usize::from(Descriptor::parse(input).inspect_err(|error| check_text(&error.to_string())).is_ok())
         + usize::from(read_sparse(input).is_some())
+        + usize::from(unpack(input))
+}
+
+/// Unpacks the input, and gives the result to the reader of VMDK, as an import does.
+fn unpack(input: &[u8]) -> bool {
+    let mut file = Vec::new();
+    let length = gunzip("a", input, IMAGE_BYTES, |start, piece| {
+        assert!(start >= file.len() as u64 && start + piece.len() as u64 <= IMAGE_BYTES);
+        file.resize(start as usize, 0);
+        file.extend(piece);
+        Ok(())
+    });
+    read_sparse(&file);
+    length.is_ok_and(|length| length >= file.len() as u64)
+}
+
+/// Splits a file as its descriptor states, and checks that the chunks cover a range exactly.
+fn check_chunks(file: &PackagedFile) {
+    let Some(bytes) = file.chunk_size else { return };
+    let lengths = [bytes, bytes, file.size.unwrap_or(0).saturating_sub(bytes.saturating_mul(2))];
+    let names = [0, 1, 2].map(|number| format!("{}.{number:09}", file.name));
+    let found = Chunks::find(file, names.iter().map(String::as_str).zip(lengths));
+    let Ok(Some(chunks)) = found.inspect_err(check_refusal) else { return };
+
+    let start = file.capacity.unwrap_or(0) % chunks.length();
+    let parts = chunks.locate(start..chunks.length()).expect("the range is within the file");
+    assert_eq!(parts.iter().map(|(_, part)| part.end - part.start).sum::<u64>(), chunks.length() - start);
+    for (name, part) in parts {
+        assert!(part.end <= lengths[chunks.number(&name).expect("it is a chunk") as usize]);
+    }
 }
 
 fn check_text(text: &str) {
@@ -37,13 +68,21 @@ fn check_refusal(refusal: &Refusal) {
 }
 
 fn plan(vm: &Description) -> Result<(), Refusal> {
-    holdfast_import::plan(vm, &Choices::default(), &[]).err().iter().for_each(check_refusal);
+    holdfast_import::plan(vm, &Choices::default(), &[]).refusals.iter().for_each(check_refusal);
+    check_leaving_out(vm);
     let choices =
         Choices { networks_in_order: vec!["lan".into(); vm.interfaces.len()], ..Choices::default() };
-    let plan = holdfast_import::plan(vm, &choices, &[])?;
+    let plan = holdfast_import::plan(vm, &choices, &[]);
+    if let Some(refusal) = plan.refusals.first() {
+        return Err(refusal.clone());
+    }
+
     assert!(plan.disks.iter().map(|disk| &disk.source).eq(vm.disks.iter().map(|disk| &disk.source)));
     for disk in &plan.disks {
         check_text(&disk.label);
+        if let DiskSource::Packaged(file) = &disk.source {
+            check_chunks(file);
+        }
         match &disk.source {
             DiskSource::Vmdk(reference) => check_reference(reference),
             DiskSource::Packaged(PackagedFile { name, .. }) => {
@@ -80,13 +119,23 @@ fn check_reference(reference: &Reference) {
     }
 }
 
+/// Checks that a name removes exactly one device.
+fn check_leaving_out(vm: &Description) {
+    let devices = vm.devices();
+    devices.iter().for_each(|device| check_text(&format!("{}{}", device.label, device.detail)));
+    let Some((last, others)) = devices.split_last() else { return };
+    let mut rest = vm.clone();
+    rest.leave_out(std::slice::from_ref(&last.label));
+    assert_eq!(rest.devices(), others);
+}
+
 fn check_lengths(input: &[u8]) {
     let read = |at: u64, bytes: usize| {
         assert!(at + bytes as u64 <= IMAGE_BYTES);
         let start = (at as usize).checked_rem(input.len()).ok_or(DiskError::NotVmdk)?;
         Ok::<_, DiskError>(input.repeat(bytes / input.len() + 2)[start..][..bytes].to_vec())
     };
-    for format in ["qcow2", "vhdx", "vpc", "raw"] {
+    for format in ["qcow2", "vhdx", disk::REFUSED_VHDX, "vpc", "raw"] {
         // The check may accept or refuse the image. It only must not panic.
         let _ = disk::check_length(format, IMAGE_BYTES, read);
     }
@@ -208,5 +257,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             (1024, &[1]),               // the first partition's type
         ]),
         image(&[(0, b"\x01CD001"), (3584, b"conectix")]),
+        // A gzip file with the letter `a`: the header, the compressed data, the checksum and the length.
+        [&b"\x1f\x8b\x08\0\0\0\0\0\0\x03"[..], b"\x4b\x04\0", b"\x43\xbe\xb7\xe8", b"\x01\0\0\0"].concat(),
     ]
 }

@@ -608,7 +608,7 @@ pub(crate) fn enter(browser: &mut Browser, selector: &str, value: &str) {
 }
 
 /// A share has three ESXi VMs. `SRV-ERP` is refused until its network is mapped, `Busy` has the lock file of a running VM,
-/// and `Spare` is deselected. So only the first is imported, under the name `erp`.
+/// and `Spare` is deselected. So only the first is imported, under the name `erp` and without its second adapter.
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn the_console_imports_the_chosen_vms_with_their_new_names_and_networks() {
@@ -620,7 +620,8 @@ fn the_console_imports_the_chosen_vms_with_their_new_names_and_networks() {
 
     let vmx = share.join("SRV-ERP/vm.vmx");
     let adapter = "ethernet0.present = \"TRUE\"\nethernet0.networkName = \"VM Network\"\n";
-    std::fs::write(&vmx, std::fs::read_to_string(&vmx).unwrap() + adapter).unwrap();
+    std::fs::write(&vmx, std::fs::read_to_string(&vmx).unwrap() + adapter + &adapter.replace("t0", "t1"))
+        .unwrap();
     std::fs::write(share.join("Busy/vm.vmx.lck"), "").unwrap();
 
     cluster.kill(1);
@@ -646,9 +647,10 @@ fn the_console_imports_the_chosen_vms_with_their_new_names_and_networks() {
     enter(&mut browser, "main select", "user");
     enter(&mut browser, "[aria-label='Name for SRV-ERP']", "erp");
     browser.evaluate("document.querySelector('[title^=Spare] input').click()");
+    browser.evaluate("document.querySelector('input[name=\"SRV-ERP/vm.vmx/ethernet1\"]').click()");
     browser.wait_text(&["Check your changes", "Import 0 VMs"]);
     click(&mut browser, "main", "Check again");
-    browser.wait_text(&["2 ready, 1 refused", "in about"]);
+    browser.wait_text(&["2 ready, 1 refused", "in about", "ethernet1 (VM Network), as requested"]);
 
     click(&mut browser, "main", "Import 1 VM");
     browser.wait_text(&["1 imported. Nothing was started"]);
@@ -657,6 +659,8 @@ fn the_console_imports_the_chosen_vms_with_their_new_names_and_networks() {
         vms[0]["name"] == "erp" && vms[0]["interfaces"][0]["network"] == "user" && vms[1].is_null(),
         "{vms}"
     );
+
+    assert!(vms[0]["interfaces"][1].is_null(), "{vms}");
 
     let page = browser.evaluate("location.href");
     browser.open(page.as_str().expect("it is a URL"));

@@ -6,6 +6,7 @@ mod cluster_test;
 mod disk_formats;
 mod domains;
 mod import_command;
+mod import_packages;
 mod import_runs;
 mod import_sources;
 mod lifecycle;

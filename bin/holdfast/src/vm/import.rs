@@ -47,6 +47,9 @@ pub struct Import {
     /// Leave out these virtual machines
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     except: Vec<String>,
+    /// Leave out these disks and interfaces, such as scsi0:3,ethernet9; with several machines, write erp/scsi0:3
+    #[arg(long, value_name = "[VM/]DEVICES", value_delimiter = ',')]
+    without: Vec<String>,
     /// New name; repeat OLD=NEW for several machines [default: a form of the old name]
     #[arg(long, value_name = "[OLD=]NEW", value_parser = replacement)]
     name: Vec<Replacement>,
@@ -139,6 +142,7 @@ impl Import {
             datastores,
             only: self.only,
             except: self.except,
+            without: self.without,
             name: name.pop(),
             names,
             networks,

@@ -24,6 +24,9 @@ const USB_CONTROLLER: &str = "23";
 const GRAPHICS: &str = "24";
 const LOGICAL_DISK: &str = "31";
 
+/// The start of an interface's label, which its position follows.
+const INTERFACE: &str = "ethernet";
+
 /// Converts a `<VirtualSystem>` element of an OVF package to a description of the VM.
 pub(super) fn read<'a>(package: &Package<'a>, system: Node<'a>) -> Result<Description, Refusal> {
     let hardware =
@@ -95,7 +98,7 @@ fn add_devices<'a>(vm: &mut Description, package: &Package<'a>, system: Node<'a>
     }
 
     let mut disks = Vec::new();
-    let mut interfaces = Vec::new();
+    let mut adapters = Vec::new();
     for &item in &items {
         let get = |name| field(item, name).unwrap_or_default();
         match (get("ResourceType"), get("ResourceSubType")) {
@@ -108,9 +111,10 @@ fn add_devices<'a>(vm: &mut Description, package: &Package<'a>, system: Node<'a>
             (MEMORY, _) => {
                 vm.memory = bytes(get("VirtualQuantity"), field(item, "AllocationUnits").unwrap_or("MB"))?
             }
-            (ETHERNET, _) => interfaces.push((place(item, "AddressOnParent"), interface(item)?)),
+            (ETHERNET, _) => adapters.push(item),
             (DISK_DRIVE | LOGICAL_DISK, _) => {
-                let (at, disk) = disk(vm, package, &items, item)?;
+                let (at, disk) = disk(package, &items, item);
+                let Some(disk) = vm.movable(&at.to_string(), disk) else { continue };
                 let mut ranks = (1..).zip(children(system, "BootOrderSection"));
                 let rank = ranks.find(|(_, it)| own(*it, "instanceId") == Some(get("InstanceID")));
                 disks.push((at, Disk { boot_order: rank.map(|(rank, _)| rank), ..disk }));
@@ -131,8 +135,13 @@ fn add_devices<'a>(vm: &mut Description, package: &Package<'a>, system: Node<'a>
         }
     }
 
-    interfaces.sort_by_key(|(place, _)| *place);
-    vm.interfaces = interfaces.into_iter().map(|(_, interface)| interface).collect();
+    // The interfaces get the names that they would have in a VMX file.
+    adapters.sort_by_key(|item| place(*item, "AddressOnParent"));
+    for (position, item) in adapters.into_iter().enumerate() {
+        let label = format!("{INTERFACE}{position}");
+        let interface = vm.movable(&label, interface(item, &label));
+        vm.interfaces.extend(interface);
+    }
     vmware::attach(vm, disks);
     Ok(())
 }
@@ -151,13 +160,8 @@ fn other_device(item: Node<'_>, file: Option<&str>) -> String {
 }
 
 /// Converts the disk drive `item`, and returns it with its address. `items` holds all devices of the VM, including the
-/// drive's controller. Notes in `vm` what the import changes.
-fn disk<'a>(
-    vm: &mut Description,
-    package: &Package<'a>,
-    items: &[Node<'a>],
-    item: Node<'a>,
-) -> Result<(Address, Disk), Refusal> {
+/// drive's controller.
+fn disk<'a>(package: &Package<'a>, items: &[Node<'a>], item: Node<'a>) -> (Address, Result<Disk, Refusal>) {
     let controller_item = field(item, "Parent")
         .and_then(|id| items.iter().copied().find(|it| field(*it, "InstanceID") == Some(id)));
     let subtype =
@@ -178,26 +182,32 @@ fn disk<'a>(
 
     let modes = [config(item, "backing.sharing"), controller_item.and_then(|it| config(it, "sharedBus"))];
     if modes.into_iter().flatten().any(vmware::is_sharing) {
-        return Err(Refusal::shared(&label));
+        return (address, Err(Refusal::shared(&label)));
     }
 
-    vmware::note_mode(vm, address, config(item, "backing.diskMode").unwrap_or_default());
-    let source = package.source(item, &label)?;
-    if let DiskSource::Blank { .. } = source {
-        vm.changed.push(format!("The disk {address} has no file in the package, so it begins empty."));
-    }
-
-    let bus = Model::controller(if kind == "scsi" && !subtype.is_empty() { &subtype } else { kind });
-    Ok((address, Disk { label, source, bus, read_only: false, boot_order: None }))
+    let models = if kind == "scsi" && !subtype.is_empty() { &subtype } else { kind };
+    let disk = package.source(item, &label).map(|source| Disk {
+        change: match source {
+            DiskSource::Blank { .. } => Some("has no file in the package, so it begins empty"),
+            _ => config(item, "backing.diskMode").and_then(vmware::change_of_mode),
+        },
+        label,
+        source,
+        bus: Model::first_of(models, Model::controller),
+        read_only: false,
+        boot_order: None,
+    });
+    (address, disk)
 }
 
-fn interface(item: Node<'_>) -> Result<Interface, Refusal> {
+fn interface(item: Node<'_>, label: &str) -> Result<Interface, Refusal> {
     let network = field(item, "Connection").unwrap_or("none");
     Ok(Interface {
+        label: label.into(),
         network: network.into(),
         link: if network.eq_ignore_ascii_case("nat") { Link::Nat } else { Link::Named },
         mac: field(item, "Address").map(|text| identifier(text, "MAC address")).transpose()?,
-        model: Model::adapter(field(item, "ResourceSubType").unwrap_or("an unknown model")),
+        model: Model::first_of(field(item, "ResourceSubType").unwrap_or("an unknown model"), Model::adapter),
         down: field(item, "AutomaticAllocation").is_some_and(|value| !is_true(value)),
     })
 }
@@ -212,7 +222,9 @@ fn add_virtualbox(vm: &mut Description, machine: Node<'_>) -> Result<(), Refusal
     vm.tpm |= attribute(hardware, "TrustedPlatformModule", "type").is_some_and(|kind| kind != "None");
     let adapters =
         entries(hardware, "Network", "Adapter").filter(|it| own(*it, "enabled").is_some_and(is_true));
-    for (interface, adapter) in vm.interfaces.iter_mut().zip(adapters) {
+    for (position, adapter) in adapters.take(MAX_DEVICES).enumerate() {
+        let label = format!("{INTERFACE}{position}");
+        let Some(interface) = vm.interfaces.iter_mut().find(|it| it.label == label) else { continue };
         if let Some(mac) = own(adapter, "MACAddress").filter(|mac| !mac.is_empty()) {
             interface.mac = Some(identifier(mac, "MAC address")?);
         }

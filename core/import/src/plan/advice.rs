@@ -1,10 +1,10 @@
 //! Compares a VM with its plan, and tells the operator what differs and how to prepare the guest.
 
-use super::{Differences, Plan, boot_disk};
+use super::{Differences, Plan};
 use crate::description::{Guest, Model};
 use crate::{Description, Format};
 use alloc::{format, string::String, vec::Vec};
-use holdfast_settings::{Allowance, DiskBus, InterfaceModel, USER_NETWORK};
+use holdfast_settings::{Allowance, BootDevice, DiskBus, InterfaceModel, USER_NETWORK};
 
 pub(super) fn differences(vm: &Description, plan: &Plan) -> Differences {
     let lost = [
@@ -17,7 +17,8 @@ pub(super) fn differences(vm: &Description, plan: &Plan) -> Differences {
         changed: changed(vm, plan),
         preparations: preparations(vm, plan),
         filtered: filtered(plan),
-        boot_disk: boot_disk(vm)
+        boot_disk: vm
+            .boot_disk()
             .filter(|disk| Some(*disk) != vm.disks.first())
             .map(|disk| disk.label.clone()),
     }
@@ -30,7 +31,9 @@ fn applicable<const N: usize>(all: [(bool, &str); N]) -> impl Iterator<Item = St
 /// Returns sentences about the hardware and identifiers that change between the source `vm` and the planned VM.
 fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
     let mut changes = vm.changed.clone();
+    changes.extend(guessed_boot_disk(vm));
     for (old, new) in vm.disks.iter().zip(&plan.disks) {
+        changes.extend(old.change.map(|change| format!("The disk {} {change}.", old.label)));
         let (from, why) = match &old.bus {
             Model::Available(bus) if *bus == new.bus => continue,
             Model::Available(bus) if bus.can_boot(plan.settings.uefi == Some(true)) => (bus.name(), ""),
@@ -44,8 +47,9 @@ fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
         ));
     }
 
-    for (number, (old, new)) in (1..).zip(vm.interfaces.iter().zip(&plan.interfaces)) {
-        let mut say = |what: &str| changes.push(format!("Interface {number} on \"{}\" {what}.", old.network));
+    for (old, new) in vm.interfaces.iter().zip(&plan.interfaces) {
+        let mut say =
+            |what: &str| changes.push(format!("The interface {} on \"{}\" {what}.", old.label, old.network));
         let from = match &old.model {
             Model::Available(model) => model.name(),
             Model::Other(name) => name,
@@ -66,13 +70,37 @@ fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
     let keeps_sockets = vm.cores_per_socket == 0
         || vm.cores_per_socket == vm.cpus
         || plan.settings.cores_per_socket == Some(vm.cores_per_socket);
+    let boot = plan.settings.boot.as_deref().unwrap_or_default();
+    let never_boots_disk = !boot.is_empty() && !boot.contains(&BootDevice::Disk);
     changes.extend(applicable([
         (plan.uuid.is_none(), "It gets a new UUID."),
         (!keeps_sockets, "Its CPUs are divided among sockets in another way."),
         (vm.tpm && plan.settings.tpm == Some(true), "It gets a new, empty TPM."),
-        (vm.disks.is_empty(), "It has no disk, because the source attaches none."),
+        (never_boots_disk, "Its boot order has no disk, so it boots from none. `boot` sets another order."),
     ]));
     changes
+}
+
+/// Returns a note if only VMware's firmware knew which disk boots. The label of a disk begins with its kind of controller.
+fn guessed_boot_disk(vm: &Description) -> Option<String> {
+    let [first, .., last] = &vm.disks[..] else { return None };
+    let kinds = [first, last].map(|disk| disk.label.split(|c: char| c.is_ascii_digit()).next());
+    let is_unranked = vm.disks.iter().all(|disk| disk.boot_order.is_none());
+    (vm.format != Format::Libvirt && is_unranked && kinds[0] != kinds[1]).then(|| {
+        format!(
+            "It has several kinds of controllers and names no boot disk, so {} is tried first.",
+            first.label
+        )
+    })
+}
+
+/// Returns a sentence for [`Differences::changed`] if a disk of `old_bytes` becomes a larger volume.
+pub fn grown_disk(label: &str, old_bytes: u64, new_bytes: u64) -> Option<String> {
+    let more = new_bytes.checked_sub(old_bytes).filter(|more| *more > 0)?;
+    Some(format!(
+        "The disk {label} grows by {more} bytes, so its last sector is no longer the last. If it has a GPT, move the backup \
+         table in the guest with `sgdisk -e DEVICE` or `gpart recover DEVICE`. FreeBSD's labels of a whole disk must be written again."
+    ))
 }
 
 /// Returns what the operator should do in the guest before the import, so that it boots on its new hardware.

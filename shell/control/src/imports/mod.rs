@@ -4,6 +4,9 @@
 
 mod earlier_run;
 mod esxi;
+mod gzip;
+mod hints;
+mod joined;
 mod ova;
 mod package;
 mod prepared;
@@ -13,6 +16,8 @@ mod source;
 mod spread;
 mod ssh;
 
+pub use gzip::gunzip;
+pub use hints::with_import_hint;
 pub use prepared::{Described, Prepared};
 pub use search::{Candidate, search};
 pub use source::Source;
@@ -74,6 +79,7 @@ fn refused(Refusal { what, hint, choice }: Refusal) -> ApiError {
     match choice {
         Some(Choice::Name) => error.field("name"),
         Some(Choice::Networks) => error.field("networks"),
+        Some(Choice::Without) => error.field("without"),
         None => error,
     }
 }

@@ -1,5 +1,7 @@
 //! A descriptor with the files beside it, in a folder or in an OVA.
 
+use super::gzip::Unpacked;
+use super::joined::Joined;
 use super::ova::Ova;
 use super::source::{Source, split};
 use super::spread::{Locks, Spread};
@@ -9,9 +11,15 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_consensus::blocking;
-use holdfast_import::{Algorithm, Checksum, FileName, Format, Found, MAX_DESCRIPTOR_BYTES, Manifest};
+use holdfast_import::{
+    Algorithm, Checksum, Chunks, DiskSource, FileName, Format, Found, MAX_DESCRIPTOR_BYTES, Manifest,
+    PackagedFile,
+};
+use parking_lot::Mutex;
 use ring::digest;
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The extensions of the files that describe VMware's VMs.
@@ -30,22 +38,35 @@ pub(super) struct Package {
     pub(super) live_folder: Arc<dyn Folder>,
     pub(super) entries: Vec<Entry>,
     descriptor: String,
+    /// The files that are split, by their names. `folder` and `entries` have them as whole files too.
+    chunks: BTreeMap<String, Chunks>,
+    /// The compressed files that have been unpacked, because several drives may use one.
+    unpacked: Mutex<BTreeMap<String, Arc<Unpacked>>>,
 }
 
 impl Package {
+    fn new(folder: Arc<dyn Folder>, entries: Vec<Entry>, descriptor: String) -> Self {
+        Self {
+            live_folder: folder.clone(),
+            folder,
+            entries,
+            descriptor,
+            chunks: BTreeMap::new(),
+            unpacked: Mutex::default(),
+        }
+    }
+
     /// Opens the descriptor or the archive at `path`, which has no links, and returns its VMs too.
     pub(super) async fn open(source: &Source, path: &str) -> Result<(Self, Vec<Found>), ApiError> {
         let (place, name) = split(path);
         let inner = source.folder(place).await?;
-        let entries = inner.list().await?;
-        let mut package =
-            Self { entries, folder: inner.clone(), live_folder: inner.clone(), descriptor: name.into() };
+        let mut package = Self::new(inner.clone(), inner.list().await?, name.into());
         let file = package.entry(name)?.clone();
         if has_extension(name, &["ova", "tar"]) {
             let watched = Arc::new(Watched { inner, file: file.clone(), may_run: false });
             let package = Self::of_archive(Ova::open(watched, file).await?).await?;
             let vms = package.parse("", false).await?;
-            return Ok((package, vms));
+            return Ok((package.with_joined_chunks(&vms), vms));
         }
         let is_named_as_vmware =
             has_extension(name, &DESCRIPTORS) || has_extension(&source.path(), &DESCRIPTORS);
@@ -55,7 +76,56 @@ impl Package {
             package.folder = Arc::new(Spread::new(source, package.folder, place, Locks::Refuse));
             package.live_folder = Arc::new(Spread::new(source, package.live_folder, place, Locks::Ignore));
         }
-        Ok((package, vms))
+        Ok((package.with_joined_chunks(&vms), vms))
+    }
+
+    /// Adds a whole file for each complete set of chunks. [`Self::folder_with`] refuses the other sets.
+    fn with_joined_chunks(mut self, vms: &[Found]) -> Self {
+        for disk in vms.iter().flat_map(|vm| &vm.description).flat_map(|vm| &vm.disks) {
+            if let DiskSource::Packaged(file) = &disk.source
+                && let Ok(Some(chunks)) = self.find_chunks(file)
+            {
+                self.chunks.insert(file.name.as_str().into(), chunks);
+            }
+        }
+        if !self.chunks.is_empty() {
+            let joined = Joined { inner: self.folder, files: self.chunks.clone() };
+            self.entries = joined.with_whole_files(self.entries);
+            self.folder = Arc::new(joined);
+        }
+        self
+    }
+
+    fn find_chunks(&self, file: &PackagedFile) -> Result<Option<Chunks>, ApiError> {
+        let files = self.entries.iter().filter(|entry| !entry.is_folder);
+        Chunks::find(file, files.map(|entry| (&*entry.name, entry.length))).map_err(refused)
+    }
+
+    /// Returns a folder in which the disk's `file` is whole and not compressed. `scratch` takes an unpacked copy.
+    pub(super) async fn folder_with(
+        &self,
+        file: &PackagedFile,
+        scratch: PathBuf,
+    ) -> Result<Arc<dyn Folder>, ApiError> {
+        let name = file.name.as_str();
+        self.find_chunks(file)?;
+        let entry = self.entry(name)?;
+        if !file.is_gzip {
+            check_complete(file, entry.length, file.size.or(file.capacity))?;
+            return Ok(self.folder.clone());
+        }
+
+        let earlier = self.unpacked.lock().get(name).cloned();
+        let unpacked = match earlier {
+            Some(unpacked) => unpacked,
+            None => {
+                Arc::new(Unpacked::new(self.folder.clone(), entry.clone(), file.capacity, scratch).await?)
+            }
+        };
+        self.unpacked.lock().insert(name.into(), unpacked.clone());
+        // The stated size of the file is that before it is unpacked.
+        check_complete(file, unpacked.length(), file.capacity)?;
+        Ok(unpacked)
     }
 
     async fn of_archive(ova: Ova) -> Result<Self, ApiError> {
@@ -67,8 +137,7 @@ impl Package {
                     .hint("unpack it with tar, and import the folder"));
             }
         };
-        let folder = Arc::new(ova);
-        Ok(Self { live_folder: folder.clone(), folder, entries, descriptor })
+        Ok(Self::new(Arc::new(ova), entries, descriptor))
     }
 
     async fn parse(&self, place: &str, may_be_libvirt: bool) -> Result<Vec<Found>, ApiError> {
@@ -116,6 +185,15 @@ impl Package {
         let own = manifests.iter().find(|name| stem(name) == stem(&self.descriptor));
         let Some(name) = own.or(manifests.first().filter(|_| is_alone)) else { return Ok(Vec::new()) };
         let manifest = Manifest::parse(&self.text(name).await?).map_err(refused)?;
+
+        // A manifest has the checksums of a split file's chunks, or of the whole file, or both.
+        let stored_files = |file: String| {
+            let is_listed = FileName::new(&file).is_ok_and(|it| manifest.get(&it).is_some());
+            let Some(chunks) = self.chunks.get(&file).filter(|_| !is_listed) else { return vec![file] };
+            self.entries.iter().map(|it| &it.name).filter(|it| chunks.number(it).is_some()).cloned().collect()
+        };
+        let disks = Vec::from_iter(disks.into_iter().flat_map(stored_files));
+
         let mut all = Vec::new();
         for file in &[vec![self.descriptor.clone()], disks].concat() {
             match manifest.get(&FileName::new(file).map_err(refused)?) {
@@ -162,6 +240,15 @@ impl Package {
         Err(invalid(format!("{} does not have the checksum that its manifest states", file.name)).hint(
             "copy or export it again; if you have edited the descriptor, remove its line from the manifest",
         ))
+    }
+}
+
+/// Fails if a raw file is shorter than `stated`. A VMDK shows by itself whether it is complete.
+fn check_complete(file: &PackagedFile, length: u64, stated: Option<u64>) -> Result<(), ApiError> {
+    match stated.filter(|stated| file.format == Some("raw") && length < *stated) {
+        Some(stated) => Err(invalid(format!("{} is truncated to {length} of {stated} bytes", file.name))
+            .hint("copy or export it again")),
+        None => Ok(()),
     }
 }
 

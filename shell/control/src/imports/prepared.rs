@@ -6,7 +6,7 @@ use super::search::{self, Candidate};
 use super::source::{Source, split};
 use super::{MAX_NAMES, digest, invalid, refused};
 use crate::images::Reach;
-use crate::images::folder::{Entry, Folder, Referrer};
+use crate::images::folder::{Entry, Folder, Referrer, SOURCE_UNREADABLE};
 use crate::images::image_file::ImageFile;
 use crate::vms::view;
 use futures::TryStreamExt;
@@ -17,7 +17,7 @@ use holdfast_api::vms::{CreateDisk, CreateInterface, CreateVm};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, ImportOrigin, ImportRun, TaskId, Vm};
 use holdfast_import::{
-    Checksum, Choices, Description, Differences, DiskSource, Format, Network, PackagedFile, Plan,
+    Checksum, Choices, Description, Differences, DiskSource, Format, Network, Plan, grown_disk,
 };
 use holdfast_types::BLOCK_BYTES;
 use holdfast_types::text::name_some;
@@ -34,6 +34,8 @@ const ROUNDING_BYTES: u64 = 1 << 20;
 
 const _: () = assert!(holdfast_import::MAX_NAME_CHARS <= holdfast_cluster::MAX_NAME_CHARS);
 const _: () = assert!(holdfast_import::MAX_NOTE_BYTES <= holdfast_cluster::MAX_NOTE_BYTES);
+const _: () = assert!(holdfast_import::MAX_DISKS == holdfast_cluster::MAX_VM_DISKS);
+const _: () = assert!(holdfast_import::MAX_INTERFACES == holdfast_cluster::MAX_VM_INTERFACES);
 
 /// A VM as its descriptor has it now.
 pub struct Described<'a> {
@@ -68,7 +70,7 @@ impl<'a> Described<'a> {
         let (package, vms) = search::read(source, &path).await?;
         let found = vms.into_iter().nth(position).filter(|vm| vm.name == candidate.row.original_name);
         let found = found.ok_or_else(|| invalid(format!("{path} has changed")).hint("repeat the import"))?;
-        let description = found.description.map_err(refused)?;
+        let mut description = found.description.map_err(refused)?;
         let package = package.filter(|_| description.format != Format::Libvirt);
         // libvirt's XML may be stored anywhere, so the paths of the disks stand for the VM's location.
         let paths = description.disks.iter().map(|disk| match &disk.source {
@@ -77,6 +79,7 @@ impl<'a> Described<'a> {
         });
         let paths = std::collections::BTreeSet::from_iter(paths);
         let identity = digest(&(paths, position, &found.name, description.uuid));
+        description.leave_out(&candidate.without);
         Ok(Self { source, candidate, package, description, task, identity })
     }
 
@@ -133,49 +136,30 @@ impl<'a> Described<'a> {
         }
 
         row.source_networks = self.description.interfaces.iter().map(|it| it.network.clone()).collect();
-        let plan = self.plan(map, row)?;
+        let plan = self.plan(map, row);
         let mut request = creation(&self.source.request, &plan);
-        row.vm = Some(request.clone());
         row.obstacles.extend(self.candidate.ambiguity.clone());
 
         let in_use = self.sign_of_use().await?;
-        let reach = match (is_warm, &in_use) {
-            (true, _) if self.description.format != Format::Vmx => {
-                return Err(invalid("only a VM on a datastore can be copied while it runs")
-                    .hint("name its VMX file, or omit `warm`")
-                    .field("warm"));
-            }
-            (true, _) => Reach::BelowTop,
-            (false, Some(_)) => Reach::Descriptors,
-            (false, None) => Reach::All,
-        };
-
-        // A disk with an obstacle stays in the draft as an empty one, so that the other checks can go on.
+        let reach = self.reach(in_use.is_some())?;
         let mut continuation = Continuation::new(map, earlier, is_warm);
-        let mut disks = Vec::new();
-        row.read_bytes = 0;
-        for (slot, (planned, disk)) in (0..).zip(plan.disks.iter().zip(&mut request.disks)) {
-            match self.check_disk(&planned.source, (slot, disk), reach, &mut continuation).await {
-                Ok((opened, read_bytes)) => {
-                    row.read_bytes = row.read_bytes.saturating_add(read_bytes);
-                    disks.push(opened);
-                }
-                Err(error) => {
-                    disk.size = Some(ROUNDING_BYTES);
-                    row.obstacles.push(error);
-                }
-            }
-        }
+        let disks = self.check_disks(&plan, &mut request, reach, &mut continuation, row).await;
 
-        // The volume of a disk that could not be checked may well be of use.
-        if disks.len() == plan.disks.len() {
-            row.warnings.extend(continuation.warnings());
-        }
         row.obstacles.extend(continuation.check_placement(&self.source.request).err());
         row.is_continued = continuation.keeps_data();
         if is_warm {
             check_snapshots(&disks, row);
         }
+
+        // A draft may lack interfaces, so those that it has would not line up with `source_networks`.
+        let interfaces = request.interfaces.clone().filter(|all| all.len() == row.source_networks.len());
+        row.vm = Some(CreateVm { interfaces, ..request.clone() });
+
+        // A draft gets empty disks in place of those with an obstacle, so that the cluster's checks can go on.
+        if request.disks.is_empty() {
+            request.disks.push(CreateDisk::default());
+        }
+        request.disks.iter_mut().for_each(|disk| _ = disk.size.get_or_insert(ROUNDING_BYTES));
 
         let content = self.content(&disks).await?.unwrap_or_default();
         let images = disks.into_iter().flatten().map(|(name, image)| (name, Arc::new(image))).collect();
@@ -186,34 +170,58 @@ impl<'a> Described<'a> {
         let run = continuation.into_run();
         let prepared = Prepared { request, origin, run, in_use, images, package: self.package, checksums };
         row.read_bytes = row.read_bytes.saturating_add(prepared.checksum_bytes());
-        row.vm = Some(prepared.request.clone());
         Ok(prepared)
     }
 
-    /// Opens a disk, and gives its request the source file and the real size, which must agree with the descriptor.
-    /// Returns it with the bytes that remain to be read.
-    async fn check_disk(
+    /// Returns the part of each disk that this run may open.
+    fn reach(&self, is_in_use: bool) -> Result<Reach, ApiError> {
+        match (self.source.request.warm, is_in_use) {
+            (true, _) if self.description.format != Format::Vmx => {
+                let error = invalid("only a VM on a datastore can be copied while it runs");
+                Err(error.hint("name its VMX file, or omit `warm`").field("warm"))
+            }
+            (true, _) => Ok(Reach::BelowTop),
+            (false, true) => Ok(Reach::Descriptors),
+            (false, false) => Ok(Reach::All),
+        }
+    }
+
+    /// Returns the disks that have no obstacle, and gives them their source files and real sizes in `request`. They take
+    /// the volumes of an earlier run that are still valid. `row` gets the obstacles, and the bytes that remain to be read.
+    async fn check_disks(
         &self,
-        source: &DiskSource,
-        (slot, disk): (u8, &mut CreateDisk),
+        plan: &Plan,
+        request: &mut CreateVm,
         reach: Reach,
         continuation: &mut Continuation<'_>,
-    ) -> Result<(Option<OpenDisk>, u64), ApiError> {
-        let Some((name, image)) = self.open(source, reach).await? else { return Ok((None, 0)) };
-        let size = image.info().size.next_multiple_of(BLOCK_BYTES as u64);
-        if let Some(stated) = disk.size.filter(|stated| stated.abs_diff(size) >= ROUNDING_BYTES) {
-            let what =
-                format!("the disk in {name} has {}, but the descriptor states {}", show(size), show(stated));
-            return Err(invalid(what).hint(format!("export it again; if this is the right disk, correct its capacity in the OVF file to {size} bytes")));
+        row: &mut ImportedVm,
+    ) -> Vec<Option<OpenDisk>> {
+        let mut disks = Vec::new();
+        row.read_bytes = 0;
+        for (slot, (planned, disk)) in (0..).zip(plan.disks.iter().zip(&mut request.disks)) {
+            let check = async {
+                let Some((name, image)) = self.open(&planned.source, reach).await? else { return Ok(None) };
+                let size = volume_size(&name, &image, disk.size)?;
+                let read_bytes = image.read_bytes(&continuation.find(size, &image.layers())).await?;
+
+                continuation.keep(slot, size, &image.layers());
+                disk.source = Some(name.clone());
+                disk.size = Some(size);
+                row.read_bytes = row.read_bytes.saturating_add(read_bytes);
+                row.changed.extend(grown_disk(&planned.label, image.info().size, size));
+                Ok(Some((name, image)))
+            };
+            match check.await {
+                Ok(opened) => disks.push(opened),
+                Err(error) => row.obstacles.push(with_disk_hint(error, plan, &planned.label, reach)),
+            }
         }
 
-        let size = size.max(disk.size.unwrap_or_default());
-        let copied = continuation.find(size, &image.layers());
-        let read_bytes = image.read_bytes(&copied).await?;
-        continuation.keep(slot, size, &image.layers());
-        disk.source = Some(name.clone());
-        disk.size = Some(size);
-        Ok((Some((name, image)), read_bytes))
+        // The volume of a disk that could not be checked may well be of use.
+        if disks.len() == plan.disks.len() {
+            row.warnings.extend(continuation.warnings());
+        }
+        disks
     }
 
     /// Notes the disk files that a VMX file leaves unused in its folder. Returns the checksums that an OVF package states.
@@ -231,7 +239,7 @@ impl<'a> Described<'a> {
         if !others.is_empty() {
             let others = name_some(&others, MAX_NAMES);
             row.left_out
-                .insert(0, format!("disk files in its folder that its VMX file does not use: {others}"));
+                .insert(0, format!("disk files in its folder that the imported VM does not use: {others}"));
         }
         Ok(Vec::new())
     }
@@ -240,9 +248,9 @@ impl<'a> Described<'a> {
     ///
     /// Maps the source's description of the VM to Holdfast's settings, with the choices of the request. `row` is the VM's
     /// entry in the report of the import.
-    fn plan(&self, map: &ClusterMap, row: &mut ImportedVm) -> Result<Plan, ApiError> {
+    fn plan(&self, map: &ClusterMap, row: &mut ImportedVm) -> Plan {
         let request = &self.source.request;
-        let mut choices = Choices {
+        let choices = Choices {
             name: Some(row.name.clone()).filter(|name| !name.is_empty()),
             networks: request.networks.clone(),
             networks_in_order: request.interface_networks.clone(),
@@ -260,20 +268,16 @@ impl<'a> Described<'a> {
         });
         let plan = holdfast_import::plan(&self.description, &choices, &Vec::from_iter(networks));
 
-        // The draft uses placeholders for the name and the networks, in case the real plan is refused.
-        choices.name.get_or_insert_default();
-        choices.networks_in_order = vec![String::new(); self.description.interfaces.len()];
-        if let Ok(draft) = plan.clone().or_else(|_| holdfast_import::plan(&self.description, &choices, &[])) {
-            row.vm = Some(CreateVm { interfaces: None, ..creation(request, &draft) });
-            Differences {
-                left_out: row.left_out,
-                changed: row.changed,
-                preparations: row.preparations,
-                filtered: row.filtered,
-                boot_disk: row.boot_disk,
-            } = draft.differences;
-        }
-        plan.map_err(refused)
+        row.vm = Some(CreateVm { interfaces: None, ..creation(request, &plan) });
+        Differences {
+            left_out: row.left_out,
+            changed: row.changed,
+            preparations: row.preparations,
+            filtered: row.filtered,
+            boot_disk: row.boot_disk,
+        } = plan.differences.clone();
+        row.obstacles.extend(plan.refusals.iter().cloned().map(refused));
+        plan
     }
 
     /// Returns the error that says why the VM counts as running or suspended, if it does.
@@ -304,22 +308,52 @@ impl<'a> Described<'a> {
     async fn open(&self, disk: &DiskSource, reach: Reach) -> Result<Option<OpenDisk>, ApiError> {
         let Source { shared, caller, .. } = self.source;
         let package = || self.package.as_ref().ok_or_else(|| invalid("the disks have no folder"));
-        let folder = || package().map(|it| if reach == Reach::All { &it.folder } else { &it.live_folder });
-        let (name, format) = match disk {
+        let (folder, name, format) = match disk {
             DiskSource::Blank { .. } => return Ok(None),
             DiskSource::Path { path, format } => {
                 let file = shared.config.paths.open(caller, path).await?;
                 let image = ImageFile::probe(shared, path, file, format.as_deref(), Some(caller)).await?;
                 return Ok(Some((path.clone(), image)));
             }
-            DiskSource::Vmdk(path) => (folder()?.follow(path.as_str(), Referrer::Drive).await?, Some("vmdk")),
-            DiskSource::Packaged(file) => {
-                check_packaged(package()?, file)?;
-                (file.name.as_str().to_owned(), file.format)
+            DiskSource::Vmdk(path) => {
+                let folder = if reach == Reach::All { &package()?.folder } else { &package()?.live_folder };
+                (folder.clone(), folder.follow(path.as_str(), Referrer::Drive).await?, Some("vmdk"))
             }
+            DiskSource::Packaged(file) => (
+                package()?.folder_with(file, shared.dir.vms()).await?,
+                file.name.as_str().into(),
+                file.format,
+            ),
         };
-        let image = ImageFile::in_folder(folder()?.clone(), &name, format, reach).await?;
+        let image = ImageFile::in_folder(folder, &name, format, reach).await?;
         Ok(Some((name, image)))
+    }
+}
+
+/// Returns the size of the volume for the disk in the file `name`. It must agree with the size that a descriptor has `stated`.
+fn volume_size(name: &str, image: &ImageFile, stated: Option<u64>) -> Result<u64, ApiError> {
+    let size = image.info().size.next_multiple_of(BLOCK_BYTES as u64);
+    let Some(stated) = stated else { return Ok(size) };
+    if stated.abs_diff(size) < ROUNDING_BYTES {
+        return Ok(size.max(stated));
+    }
+    let what = format!("the disk in {name} has {}, but the descriptor states {}", show(size), show(stated));
+    Err(invalid(what).hint(format!(
+        "export it again; if this is the right disk, correct its capacity in the OVF file to {size} bytes"
+    )))
+}
+
+/// Adds the ways out that an import has to the refusal of the disk with this `label`.
+fn with_disk_hint(error: ApiError, plan: &Plan, label: &str, reach: Reach) -> ApiError {
+    if reach == Reach::BelowTop && &*error.code == SOURCE_UNREADABLE {
+        return error.hint(
+            "ESXi locks this disk while its VM runs, or the user may not read it; move the VM to an NFS datastore, mount \
+             that on this host, and name the mount; or shut the VM down, and omit `warm`",
+        );
+    }
+    match error.hint.clone().filter(|_| error.kind == ErrorKind::Invalid && plan.disks.len() > 1) {
+        Some(hint) => error.hint(plan.or_without(&hint, label)),
+        None => error,
     }
 }
 
@@ -346,21 +380,6 @@ fn check_snapshots(disks: &[Option<OpenDisk>], row: &mut ImportedVm) {
 
 fn files_of(images: &BTreeMap<String, Arc<ImageFile>>) -> Vec<String> {
     images.values().flat_map(|image| image.files()).collect()
-}
-
-fn check_packaged(package: &Package, file: &PackagedFile) -> Result<(), ApiError> {
-    let name = &file.name;
-    if file.is_gzip || file.chunk_size.is_some() {
-        return Err(invalid(format!("{name} is compressed with gzip or split into chunks"))
-            .hint("export or convert it with ovftool, without compression and chunks"));
-    }
-    let length = package.entry(name.as_str())?.length;
-    // A VMDK shows by itself whether it is complete.
-    match file.size.or(file.capacity).filter(|stated| file.format == Some("raw") && length < *stated) {
-        Some(stated) => Err(invalid(format!("{name} is truncated to {length} of {stated} bytes"))
-            .hint("copy or export it again")),
-        None => Ok(()),
-    }
 }
 
 /// Returns the request for a planned VM. Its disks have no sources yet, and the sizes that the descriptor states.

@@ -6,10 +6,13 @@ use super::esxi::DATASTORES;
 use super::package::{DESCRIPTORS, Package, has_format};
 use super::source::{Source, split};
 use super::{MAX_NAMES, has_extension, invalid, refused};
-use holdfast_api::imports::{ImportVms, ImportedVm};
+use holdfast_api::imports::{ImportVms, ImportedVm, SourceDevice};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_consensus::blocking;
-use holdfast_import::{Description, DiskSource, Format, Found, printable, proposed_name};
+use holdfast_import::{
+    Description, Device, DeviceOwner, DiskSource, Format, Found, devices_to_leave_out, printable,
+    proposed_name,
+};
 use holdfast_types::text::name_some;
 use holdfast_vm::{mac_text, uuid_text};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -28,6 +31,10 @@ pub struct Candidate {
     pub(super) place: Result<(String, usize), ApiError>,
     /// The name that the request gives it.
     pub(super) given_name: Option<String>,
+    /// The disks and interfaces, or `None` if the description is refused.
+    devices: Option<Vec<Device>>,
+    /// The labels of the devices that the request leaves out.
+    pub(super) without: Vec<String>,
     /// Phrases for the UUID and the MAC addresses that it will keep.
     identifiers: BTreeSet<String>,
     /// The refusal if another selected VM has its name or one of its identifiers.
@@ -68,6 +75,7 @@ pub async fn search(source: &Source) -> Result<Vec<Candidate>, ApiError> {
                 description.is_some_and(|vm| !vm.interfaces.iter().any(|it| it.is_named(name)))
             });
             if let Some(vm) = description {
+                candidate.devices = Some(vm.devices());
                 has_interfaces |= !vm.interfaces.is_empty();
                 candidate.row.read_bytes = package.as_ref().map_or(0, |package| likely_bytes(package, vm));
                 if !request.new_identity {
@@ -102,7 +110,11 @@ fn likely_bytes(package: &Package, vm: &Description) -> u64 {
 fn identifiers(vm: &Description) -> BTreeSet<String> {
     let macs = vm.interfaces.iter().filter_map(|it| it.mac).filter(|mac| *mac != [0; 6]);
     let uuid = vm.uuid.map(|uuid| format!("the UUID {}", uuid_text(uuid)));
-    macs.map(|mac| format!("the MAC address {}", mac_text(mac))).chain(uuid).collect()
+    macs.map(mac_phrase).chain(uuid).collect()
+}
+
+fn mac_phrase(mac: [u8; 6]) -> String {
+    format!("the MAC address {}", mac_text(mac))
 }
 
 /// Refuses all VMs that share a name or an identifier. One of them may be a stale copy, and only the operator knows which.
@@ -220,7 +232,31 @@ impl Candidate {
             key,
             ..ImportedVm::default()
         };
-        Self { row, place, given_name, identifiers: BTreeSet::new(), ambiguity: None }
+        Self {
+            row,
+            place,
+            given_name,
+            devices: None,
+            without: Vec::new(),
+            identifiers: BTreeSet::new(),
+            ambiguity: None,
+        }
+    }
+
+    fn is_selected(&self, request: &ImportVms) -> bool {
+        (request.only.is_empty() || self.is_one_of(&request.only)) && !self.is_one_of(&request.except)
+    }
+
+    /// Notes the labels of the devices to leave out, and lists all devices in the row.
+    fn leave_out(&mut self, labels: Vec<String>) {
+        for Device { label, detail, mac } in self.devices.iter().flatten().cloned() {
+            let is_left_out = labels.contains(&label);
+            if let Some(mac) = mac.filter(|_| is_left_out) {
+                self.identifiers.remove(&mac_phrase(mac));
+            }
+            self.row.devices.push(SourceDevice { name: label, detail, is_left_out });
+        }
+        self.without = labels;
     }
 
     fn is_one_of(&self, names: &[String]) -> bool {
@@ -252,12 +288,17 @@ fn select(request: &ImportVms, mut all: Vec<Candidate>) -> Result<Vec<Candidate>
             .field(field));
     }
 
-    all.retain(|vm| {
-        (request.only.is_empty() || vm.is_one_of(&request.only)) && !vm.is_one_of(&request.except)
-    });
+    if all.iter().any(|vm| vm.is_selected(request)) {
+        assign_without(request, &mut all)?;
+    }
+    all.retain(|vm| vm.is_selected(request));
 
     match (&request.name, &mut all[..]) {
-        (_, []) => return Err(invalid("`except` leaves no virtual machine").field("except")),
+        (_, []) => {
+            return Err(invalid("`except` leaves no virtual machine")
+                .hint("name fewer with `except`")
+                .field("except"));
+        }
         (Some(name), [only]) => {
             only.row.name = name.clone();
             only.given_name = Some(name.clone());
@@ -269,4 +310,17 @@ fn select(request: &ImportVms, mut all: Vec<Candidate>) -> Result<Vec<Candidate>
         (None, _) => {}
     }
     Ok(all)
+}
+
+/// Gives each VM the devices that the request's `without` names.
+fn assign_without(request: &ImportVms, all: &mut [Candidate]) -> Result<(), ApiError> {
+    let owners = Vec::from_iter(all.iter().map(|vm| {
+        let is_selected = vm.is_selected(request);
+        let mut names = vec![&*vm.row.key, &vm.row.original_name, &vm.row.name];
+        names.extend(request.name.as_deref().filter(|_| is_selected));
+        DeviceOwner { names, is_selected, devices: vm.devices.as_deref() }
+    }));
+    let labels = devices_to_leave_out(&request.without, &owners).map_err(refused)?;
+    all.iter_mut().zip(labels).for_each(|(vm, labels)| vm.leave_out(labels));
+    Ok(())
 }

@@ -3,7 +3,7 @@
 use crate::output::{self, api_name, or_dash};
 use holdfast_api::imports::{ImportState, ImportedVm};
 use holdfast_api::size::show;
-use holdfast_api::vms::CreateVm;
+use holdfast_api::vms::{BootDevice, CreateVm};
 use holdfast_api::{ApiError, ErrorKind};
 
 /// Returns the VM's name, or the path of a description that could not be read.
@@ -31,12 +31,25 @@ fn system(vm: &CreateVm) -> String {
     Vec::from_iter(parts.iter().filter(|(is_on, _)| *is_on == Some(true)).map(|(_, name)| *name)).join(", ")
 }
 
+/// Returns the boot order, and the disk that boots if that is not the first.
+fn boot_order(vm: &CreateVm, boot_disk: Option<&str>) -> String {
+    let order = vm.settings.boot.as_deref().filter(|order| !order.is_empty()).unwrap_or(&[BootDevice::Disk]);
+    let name = |device: &BootDevice| match boot_disk.filter(|_| *device == BootDevice::Disk) {
+        Some(disk) => format!("disk {disk}"),
+        None => api_name(device),
+    };
+    Vec::from_iter(order.iter().map(name)).join(", then ")
+}
+
 fn details(found: &ImportedVm) -> String {
     let mut rows = vec![
         ("name", found.name.clone()),
         ("original", found.original_name.clone()),
         ("file", found.key.clone()),
     ];
+
+    let kept = found.devices.iter().filter(|device| !device.is_left_out);
+    rows.push(("devices", Vec::from_iter(kept.map(|it| format!("{} ({})", it.name, it.detail))).join(", ")));
 
     if let Some(vm) = &found.vm {
         rows.push(("cpus", or_dash(vm.settings.cpus)));
@@ -49,7 +62,7 @@ fn details(found: &ImportedVm) -> String {
             let parts = [disk.size.map(show), Some(api_name(&disk.bus)), source];
             rows.push(("disk", Vec::from_iter(parts.into_iter().flatten()).join(", ")));
         }
-        rows.extend(found.boot_disk.as_ref().map(|disk| ("boots", format!("from {disk}"))));
+        rows.push(("boots", format!("from {}", boot_order(vm, found.boot_disk.as_deref()))));
 
         for (interface, old) in vm.interfaces.iter().flatten().zip(&found.source_networks) {
             let mac = interface.mac.as_deref().unwrap_or("a new MAC address");
@@ -199,7 +212,13 @@ pub fn text(vms: &[ImportedVm]) -> String {
     ];
     match vms {
         [only] => parts.insert(0, Some(details(only))),
-        _ => parts.push(Some(table(vms))),
+        _ => parts.extend([
+            section("Boot order", vms, |found| {
+                let order = found.vm.iter().map(|vm| boot_order(vm, found.boot_disk.as_deref()));
+                order.filter(|order| *order != api_name(&BootDevice::Disk)).collect()
+            }),
+            Some(table(vms)),
+        ]),
     }
     // The only obstacle of the only VM is the command's error.
     if !matches!(vms, [only] if only.obstacles.len() <= 1) {

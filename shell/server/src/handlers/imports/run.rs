@@ -2,13 +2,15 @@
 //!
 //! The work may be dropped at any point, because the map deletes or pauses an unfinished VM when this task ends.
 
-use super::trial::{Trial, with_import_hint};
+use super::trial::Trial;
 use crate::context::Context;
 use holdfast_api::imports::{ImportState, ImportedVm};
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, TaskId};
-use holdfast_control::imports::{Candidate, Described, LiveReport, Prepared, Source, search};
+use holdfast_control::imports::{
+    Candidate, Described, LiveReport, Prepared, Source, search, with_import_hint,
+};
 use holdfast_import::printable;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -7,7 +7,7 @@ use holdfast_api::imports::ImportedVm;
 use holdfast_api::vms::CreateVm;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, TaskCommand, TaskId};
-use holdfast_control::imports::Prepared;
+use holdfast_control::imports::{Prepared, with_import_hint};
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_uuid;
 use std::sync::Arc;
@@ -137,16 +137,5 @@ impl Trial<'_> {
             )),
             _ => with_import_hint(error),
         }
-    }
-}
-
-/// Replaces hints that apply only to the creation of a VM with hints that apply to an import.
-pub(super) fn with_import_hint(error: ApiError) -> ApiError {
-    match (error.kind, error.field.as_deref(), &*error.code) {
-        (ErrorKind::Conflict, Some("uuid" | "mac"), _) => error
-            .hint("if it has moved here already, leave it out with `except`; only a second copy needs `new_identity`")
-            .field("new_identity"),
-        (_, _, "name-taken") => error.hint("if it has moved here already, leave it out with `except`; otherwise give it another name with `name`").field("name"),
-        _ => error,
     }
 }
