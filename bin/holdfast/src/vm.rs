@@ -75,6 +75,7 @@ bootable. `holdfast vm set NAME --no-cdrom` removes the CD-ROMs.")]
   holdfast vm import /mnt/datastore1 --only erp --warm
   holdfast vm import /mnt --only erp --datastore 5f3c1a2b-9d8e7f60=/mnt/datastore2
   holdfast vm import firewall.ovf --without scsi0:3,ethernet9
+  holdfast vm import erp.ova --prepare
   holdfast vm import web.xml
 
 Run --dry-run first: it lists what to change in the guest. Then shut the guest down and import it.

@@ -59,6 +59,7 @@ function fields(old: ImportVms): Field[] {
     { name: "source", label: "Source", required: true, hint, value: old.source },
     { name: "tags", label: "Tags", hint: "optional, like wave1", value: old.tags?.join(", ") },
     { name: "warm", label: "Warm run: copy the data below a vSphere snapshot while the VMs run", kind: "check", hint: "A later import without this copies only the rest.", value: old.warm },
+    { name: "prepare", label: "Add virtio drivers to the guests with virt-v2v, after a snapshot", kind: "check", value: old.prepare },
     ...rare.map((field) => ({ ...field, isRare: true })),
   ];
 }

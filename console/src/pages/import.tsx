@@ -20,9 +20,10 @@ const MAX_OPEN_NAMES = 6;
 const TONES = {
   waiting: "off", checking: "busy", copying: "busy", ready: "ok", imported: "ok", "already-imported": "info", refused: "critical", failed: "critical", cancelled: "off",
   "awaits-last-run": "info",
+  preparing: "busy", unprepared: "critical",
 } as const satisfies Record<ImportState, string>;
 
-const isHere = (it: ImportedVm) => it.state === "imported" || it.state === "already-imported";
+const isHere = (it: ImportedVm) => it.state === "imported" || it.state === "already-imported" || it.state === "unprepared";
 const label = (it: ImportedVm) => it.original_name || it.key;
 // The page has its own way to choose a network.
 const errorText = ({ detail, hint, field }: ApiError) => (hint && field !== "networks" ? `${detail} – ${hint.replace(/with `without` \S+$/, "by unticking under Hardware")}` : detail);
@@ -203,7 +204,7 @@ function Report({ task }: { task: Task }) {
         {vms.length > 0 ? `${counts.filter(([number]) => number).map((pair) => pair.join(" ")).join(", ")}.` : !isFinal && task.state === "running" && "Searching the source…"}
         {wrong && !isFinal && (vms.length > 0 || task.state !== "running") && <Text of={` The report is not up to date: ${wrong.message}. Trying again…`} />}
         {own?.isPlan && vms.some((it) => it.preparations.length) && " Before you import, read below the table how to prepare the guests."}
-        {vms.some((it) => it.state === "copying") && " The import continues if you close this page."}
+        {vms.some((it) => it.state === "copying" || it.state === "preparing") && " The import continues if you close this page."}
         {isFinal && vms.some((it) => it.state === "imported") && " Nothing was started. Keep the originals off when you start the VMs."}
         {isFinal && vms.some((it) => it.state === "awaits-last-run") && " Keep the snapshots. To finish, shut the originals down, and import again without “Warm run”."}
       </p>

@@ -44,6 +44,7 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "the spreading of copies and VMs over failure domains"),
     (Format::V0_2, "snapshots that wait for slow disks"),
     (Format::V0_2, "fast checks of empty space"),
+    (Format::V0_2, "the preparation of imported guests"),
     (Format::V0_2, "the alarm for file systems that stay frozen"),
     (Format::V0_2, "the display of encrypted and locked disks"),
     (Format::V0_2, "alarms and refusals before copies fill a journal"),

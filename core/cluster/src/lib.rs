@@ -144,6 +144,7 @@ pub use snapshots::held::{Held, Holder, Holders};
 pub use snapshots::record::{LeftOut, NewClone, NewSnapshot, Rollback, Subject};
 pub use snapshots::schedule::{Retention, Schedule};
 pub use tasks::command::*;
+pub use tasks::preparation::NewPreparation;
 pub use tasks::record::*;
 pub use trash::command::*;
 pub use trash::record::BinEntry;

@@ -125,6 +125,9 @@ impl PendingReason {
         let name_of = |host: &HostId| map.host_name(*host);
         match self {
             PendingReason::Task(task) => format!("its disks are being created by task {}", task.0),
+            PendingReason::Rollback(Some(task)) if map.prepared_by(*task).is_some() => {
+                format!("its guest is being prepared by task {}", task.0)
+            }
             PendingReason::Rollback(Some(task)) => {
                 format!("its disks are being rolled back by task {}", task.0)
             }

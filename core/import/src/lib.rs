@@ -16,6 +16,7 @@
 extern crate alloc;
 
 mod chunks;
+pub mod conversion;
 mod description;
 mod descriptor;
 mod devices;

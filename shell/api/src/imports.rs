@@ -64,8 +64,12 @@ pub struct ImportVms {
     pub interface_model: Option<InterfaceModel>,
     /// True to copy only the data below the newest VMware snapshot of each disk, while the originals may run. The new
     /// virtual machines stay `unfinished` until a request without it has copied the rest.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "crate::defaults::is_unset")]
     pub warm: bool,
+    /// True to add virtio drivers to each guest with `virt-v2v-in-place`, after a snapshot, and to move its disks and
+    /// interfaces to virtio. This also applies to a virtual machine from an earlier import that has never run.
+    #[serde(skip_serializing_if = "crate::defaults::is_unset")]
+    pub prepare: bool,
 }
 
 impl ImportVms {
@@ -171,6 +175,10 @@ pub enum ImportState {
     Cancelled,
     /// A warm run has copied the data below its snapshot. The virtual machine cannot start before the last run.
     AwaitsLastRun,
+    /// Its disks are complete, and its guest is being prepared.
+    Preparing,
+    /// It was imported, but its preparation has failed or was cancelled. Its disks return to their state after the copy.
+    Unprepared,
 }
 
 /// A request for the SSH keys of an ESXi host.

@@ -76,6 +76,9 @@ pub struct Import {
     /// Generate a new UUID and new MAC addresses, for a second copy of a machine
     #[arg(long)]
     new_identity: bool,
+    /// Add virtio drivers to each guest with virt-v2v-in-place, after a snapshot, and move its devices to virtio
+    #[arg(long, conflicts_with_all = ["bus", "model"])]
+    prepare: bool,
     /// Fingerprint of the host's SSH key; without it, the command shows the fingerprints and stops
     #[arg(long, value_name = "SHA256:...", help_heading = "ESXi")]
     fingerprint: Option<String>,
@@ -152,6 +155,7 @@ impl Import {
             pool: self.pool,
             overcommit: self.overcommit,
             new_identity: self.new_identity,
+            prepare: self.prepare,
             settings: self.hardware.settings.patch(),
             disk_bus: self.hardware.bus,
             interface_model: self.hardware.model,
@@ -265,8 +269,13 @@ async fn follow(context: &Context, client: &Client, id: u64) -> Result<Task, Api
         for (position, vm) in vms.iter().enumerate() {
             let step =
                 format!("{} of {}, {}: {}", position + 1, vms.len(), report::label(vm), report::state(vm));
-            let has_copied =
-                matches!(vm.state, ImportState::Imported | ImportState::AwaitsLastRun | ImportState::Failed);
+            let has_copied = matches!(
+                vm.state,
+                ImportState::Imported
+                    | ImportState::AwaitsLastRun
+                    | ImportState::Failed
+                    | ImportState::Unprepared
+            );
 
             // The operator may rather start the original again than wait for a copy that begins anew.
             if vm.state == ImportState::Copying && warned_vms.insert(position) {
@@ -276,7 +285,7 @@ async fn follow(context: &Context, client: &Client, id: u64) -> Result<Task, Api
 
             // The current VM drives the progress bar. In an import of several VMs, each one that has ended is announced
             // once.
-            if matches!(vm.state, ImportState::Checking | ImportState::Copying) {
+            if matches!(vm.state, ImportState::Checking | ImportState::Copying | ImportState::Preparing) {
                 let progress = vm.progress.unwrap_or_default();
                 bar.set_message(output::printable(&step));
                 bar.set_length(progress.total_bytes);

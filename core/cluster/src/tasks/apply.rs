@@ -4,6 +4,7 @@
 use crate::apply::{Changed, Outcome, check_limit, check_text};
 use crate::segments::departures;
 use crate::snapshots::apply::rollback;
+use crate::tasks::preparation;
 use crate::vms::apply::migration;
 use crate::vms::imports;
 use crate::{
@@ -136,6 +137,12 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
         migration::task_failed(map, id, now);
     }
     rollback::task_ended(map, id, has_failed);
+    if has_failed {
+        preparation::task_failed(map, id, now);
+    }
+    for preparation in preparation::of_import(map, id) {
+        cancel(map, preparation, now)?;
+    }
     backups::task_ended(map, id, now);
     images::task_ended(map, id, has_failed);
 

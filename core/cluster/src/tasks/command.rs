@@ -2,8 +2,11 @@
 
 use crate::apply::{Changed, Outcome};
 use crate::format::{Format, Handling};
+use crate::tasks::preparation::{self, NewPreparation};
 use crate::volumes::apply::space;
-use crate::{ClusterMap, NewDisk, NewTask, NewVm, SingleResult, SpaceNeed, TaskId, TaskWork, tasks};
+use crate::{
+    ClusterMap, InterfaceModel, NewDisk, NewTask, NewVm, SingleResult, SpaceNeed, TaskId, TaskWork, tasks,
+};
 use alloc::string::String;
 use holdfast_types::{Growing, UnixSeconds};
 use serde::{Deserialize, Serialize};
@@ -30,6 +33,10 @@ pub enum TaskCommand {
     Cancel { task: TaskId, now: UnixSeconds },
     /// Works like `End` with an error, and records the error's code.
     Fail { task: TaskId, error: String, code: String, now: UnixSeconds },
+    /// Starts the task that prepares a guest which has never run. Returns `Task`.
+    PrepareGuest(Growing<NewPreparation>),
+    /// Works like `Done` for such a task. The VM's writable disks move to virtio, and its interfaces get `model`.
+    GuestPrepared { task: TaskId, model: InterfaceModel, result: String, now: UnixSeconds },
 }
 
 impl TaskCommand {
@@ -49,7 +56,10 @@ impl TaskCommand {
             | Self::Report { .. }
             | Self::Cancel { .. } => Handling::idempotent(Format::FIRST),
             Self::CreateVm { vm, .. } => Handling::idempotent(vm.format()),
-            Self::Fail { .. } => Handling::idempotent(Format::V0_2),
+            Self::Fail { .. } | Self::GuestPrepared { .. } => Handling::idempotent(Format::V0_2),
+            Self::PrepareGuest(_) | Self::Begin { work: TaskWork::PrepareGuest { .. }, .. } => {
+                Handling::once(Format::V0_2)
+            }
             Self::Begin { work: TaskWork::CheckSegments(..), .. } => Handling::once(Format::V0_2),
             Self::Begin { .. } | Self::CreateVolume { .. } => Handling::once(Format::FIRST),
         }
@@ -68,6 +78,10 @@ impl TaskCommand {
             Self::End { task, error, now } => tasks::end(map, task, error, now),
             Self::Fail { task, error, code, now } => tasks::fail(map, task, error, code, now),
             Self::Cancel { task, now } => tasks::cancel(map, task, now),
+            Self::PrepareGuest(new) => preparation::begin(map, &new),
+            Self::GuestPrepared { task, model, result, now } => {
+                preparation::finish(map, task, model, result, now)
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod command;
+pub(crate) mod preparation;
 pub(crate) mod record;
 
 pub(crate) use apply::*;

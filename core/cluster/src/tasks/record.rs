@@ -89,6 +89,8 @@ pub enum TaskWork {
     },
     /// The task compares the copies of the segments with these ascending indexes. Since format 55.
     CheckSegments(VolumeId, Vec<u32>),
+    /// The task prepares the guest of a VM for the task `import`. It holds the volumes as a rollback does. Since format 55.
+    PrepareGuest { vm: VmId, import: TaskId },
 }
 
 /// The temporary VM of a cluster's test.
@@ -109,7 +111,7 @@ impl TaskWork {
             return Some(Subject::Vm(order.original));
         }
         match *self {
-            Self::CreateVm(vm) | Self::Migrate(vm) => Some(Subject::Vm(vm)),
+            Self::CreateVm(vm) | Self::Migrate(vm) | Self::PrepareGuest { vm, .. } => Some(Subject::Vm(vm)),
             Self::Check(volume) | Self::CheckSegments(volume, _) | Self::Flatten(volume) => {
                 Some(Subject::Volume(volume))
             }
@@ -188,7 +190,9 @@ impl crate::ClusterMap {
                 let images = self.images.values().filter(|image| image.creation_task == Some(task.id));
                 images.flat_map(|image| image.volumes()).collect()
             }
-            TaskWork::Rollback(_) => self.rollbacks_by(task.id).map(|(volume, _)| volume).collect(),
+            TaskWork::Rollback(_) | TaskWork::PrepareGuest { .. } => {
+                self.rollbacks_by(task.id).map(|(volume, _)| volume).collect()
+            }
             TaskWork::Backup(BackupJob { work: BackupWork::Restore { volumes, .. }, .. }) => {
                 volumes.iter().map(|(volume, _)| *volume).collect()
             }

@@ -107,6 +107,8 @@ pub struct Vm {
     /// A number that rises when the seed gets other data. It stands for that data, which may be secret, in the revision.
     pub seed_changes: u64,
     pub unfinished_import: Option<Growing<crate::UnfinishedImport>>,
+    /// The map version at which an import has prepared the guest. A rollback to an earlier snapshot clears it.
+    pub prepared: Option<u64>,
 }
 
 /// The first start of a VM that may have run its guest.

@@ -1,6 +1,7 @@
 //! Executes long-running tasks.
 
 use crate::images;
+use crate::imports::guest;
 use crate::services::Services;
 use crate::snapshots::{flatten, rollback};
 use crate::tasks::{TaskFailure, space};
@@ -73,6 +74,10 @@ async fn execute(
         TaskWork::Flatten(volume) => {
             until_ended(shared, task, flatten::execute(shared, volume, task)).await.map(|()| String::new())
         }
+        TaskWork::PrepareGuest { .. } => {
+            let converted = until_ended(shared, task, guest::convert(shared, &map, task)).await?;
+            guest::finish(shared, task, converted).await.map(|()| String::new())
+        }
         TaskWork::Backup(_) => {
             until_ended(shared, task, backups::execute(shared, &services.vms, &map, task)).await
         }
@@ -97,7 +102,8 @@ async fn report_end(
     done: Result<String, TaskFailure>,
 ) {
     let work = &map.tasks[&task].work;
-    let logs_success = matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_));
+    let logs_success =
+        matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_) | TaskWork::PrepareGuest { .. });
     let can_move = matches!(work, TaskWork::Rollback(_)) || map.restore_state(task).is_some();
 
     if can_move

@@ -4,6 +4,7 @@
 
 mod earlier_run;
 mod esxi;
+pub mod guest;
 mod gzip;
 mod hints;
 mod joined;

@@ -310,7 +310,9 @@ fn volume_with_health(
     let origin = map
         .origin_at(holdfast_types::SnapshotId::live(volume.id))
         .and_then(|id| map.export_name(id.export_id()));
-    let rollback = map.rollbacks.get(&volume.id).map(|rollback| match rollback.task {
+    let is_preparation = |task| map.prepared_by(task).is_some();
+    let rollback = map.rollbacks.get(&volume.id).filter(|it| !it.task.is_some_and(is_preparation));
+    let rollback = rollback.map(|rollback| match rollback.task {
         Some(_) => RollbackState::Running,
         None => RollbackState::Interrupted,
     });

@@ -151,6 +151,7 @@ impl Blueprint {
             first_start: _,
             uefi_source: _,
             seed_changes: _,
+            prepared: _,
             // These record the VM's processes, and the changes that are under way.
             run: _,
             restart: _,

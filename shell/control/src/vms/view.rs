@@ -70,6 +70,7 @@ pub fn vm(
     };
 
     // Predict the host of a pending VM only if it waits for neither a majority nor another VM.
+    let creation = vm.creation_task.filter(|_| vm.paused_import().is_none());
     let may_start = state == VmState::Pending && has_majority && !hosts.start_graph.is_waiting(vm);
     let starts_on = if may_start { hosts.place(vm, clock).ok() } else { None };
 
@@ -101,7 +102,7 @@ pub fn vm(
         interfaces: vm.spec.interfaces.iter().map(|it| show_interface(it)).collect(),
         pending_config: vm.pending_config.clone(),
         upgrade_hardware: vm.upgrades_hardware,
-        task: vm.creation_task.filter(|_| vm.paused_import().is_none()).map(|task| task.0),
+        task: creation.or_else(|| map.preparation_of(vm)).map(|task| task.0),
         imported_bytes: map.imported_bytes(vm),
         starts_on: starts_on.map(|host_id| host_id.0),
         start_failed: matches!(state, VmState::Pending | VmState::Starting) && has_failed_to_start(vm),
@@ -202,6 +203,9 @@ fn state(
     }
     if let Some(task) = vm.creation_task {
         return (VmState::Creating, Some(format!("task {} is creating its disks", task.0)));
+    }
+    if let Some(task) = map.preparation_of(vm) {
+        return (VmState::Creating, Some(format!("task {} is preparing its guest", task.0)));
     }
 
     let Some(run) = vm.run else {

@@ -178,6 +178,9 @@ fn summary(vms: &[ImportedVm]) -> Option<String> {
         let time = ms.map(|ms| format!(", in about {}", time_text(ms))).unwrap_or_default();
         lines.push(format!("Nothing was imported. Without --dry-run, the import reads {bytes}{time}."));
     }
+    if !in_state(ImportState::Unprepared).is_empty() {
+        lines.push("The copy of an unprepared guest is kept. Repeat the command before you start it.".into());
+    }
     if let Some(first) = imported.first() {
         let name = if imported.len() == 1 { &first.name } else { "NAME" };
         lines
@@ -232,9 +235,10 @@ pub fn refusal(vms: &[ImportedVm]) -> Option<ApiError> {
     if let [only] = vms {
         return only.error.clone();
     }
-    let count =
-        vms.iter().filter(|vm| matches!(vm.state, ImportState::Refused | ImportState::Failed)).count();
-    let what = format!("{count} of {} virtual machines cannot be imported", vms.len());
+    let count = vms.iter().filter(|vm| vm.error.is_some()).count();
+    let or_prepared =
+        if vms.iter().any(|vm| vm.state == ImportState::Unprepared) { " or prepared" } else { "" };
+    let what = format!("{count} of {} virtual machines cannot be imported{or_prepared}", vms.len());
     let next = "remove the obstacles and repeat the command, which skips what is imported already";
     (count > 0).then(|| ApiError::new(ErrorKind::Refused, what).hint(next))
 }

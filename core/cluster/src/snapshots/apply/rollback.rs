@@ -20,6 +20,9 @@ pub(crate) fn check_none(map: &ClusterMap, volume: VolumeId) -> Result<(), Comma
     let Some((rollback, volume)) = map.rollbacks.get(&volume).zip(map.volumes.get(&volume)) else {
         return Ok(());
     };
+    if let Some(vm) = rollback.task.and_then(|task| map.prepared_by(task)) {
+        return Err(CommandError::VmUnfinished { name: vm.name.clone() });
+    }
     let name = volume.name.clone();
     Err(if rollback.task.is_some() {
         CommandError::RollbackRuns { name }
@@ -199,11 +202,13 @@ fn restore_hardware(map: &mut ClusterMap, part: SnapshotId, rolled_back: &[Volum
     let whole =
         map.snapshot(part).filter(|snapshot| snapshot.group.iter().all(|id| rolled_back.contains(id)));
     let Some(then) = whole.and_then(|snapshot| snapshot.attachment) else { return };
+    let taken = whole.map(|snapshot| snapshot.generation.version());
     let Some(vm) = map.vms.get_mut(&then.vm) else { return };
     if vm.spec.disks.iter().all(|disk| disk.volume != part.volume) {
         return;
     }
     let vm = vm.make_mut();
+    vm.prepared.take_if(|prepared| taken < Some(*prepared));
     for settings in vm.pending_config.iter_mut().chain([vm.spec.make_mut().settings.make_mut()]) {
         settings.uefi = then.uefi;
         settings.secure_boot = then.secure_boot;

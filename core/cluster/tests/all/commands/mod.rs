@@ -13,6 +13,7 @@ mod imports;
 mod migration;
 mod networks;
 mod people;
+mod preparation;
 mod reservation_changes;
 mod sessions;
 mod vm_snapshots;

@@ -1,5 +1,6 @@
 //! API handlers for the import of VMs (docs/decisions/0122).
 
+mod guest;
 mod run;
 mod trial;
 
@@ -134,10 +135,13 @@ impl Context {
         for row in report.vms.iter_mut().filter(|_| task.ended.is_some()) {
             let vm = map.vm_named(&row.name).filter(|vm| vm.creation_task.is_none());
             let origin = vm.and_then(|vm| vm.imported_from);
+            let is_prepared = vm.is_some_and(|vm| vm.prepared.is_some());
             row.progress = None;
             row.state = match row.state {
                 ImportState::Copying if origin.is_some_and(|it| it.task == Some(id)) => ImportState::Imported,
                 ImportState::Waiting | ImportState::Checking | ImportState::Copying => ImportState::Cancelled,
+                ImportState::Preparing if is_prepared => ImportState::Imported,
+                ImportState::Preparing => ImportState::Unprepared,
                 ended => ended,
             };
         }

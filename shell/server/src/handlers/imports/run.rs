@@ -52,6 +52,10 @@ impl Import {
                     row.error = Some(shown(error));
                     ImportState::Failed
                 }
+                Err(error) if row.state == ImportState::Preparing => {
+                    row.error = Some(shown(error));
+                    ImportState::Unprepared
+                }
                 Err(error) => {
                     row.obstacles.push(error);
                     ImportState::Refused
@@ -88,10 +92,12 @@ impl Import {
         if let Some(name) = described.imported_as(map).await? {
             row.name = name;
             row.read_bytes = 0;
-            return Ok(ImportState::AlreadyImported);
+            return self.prepare_earlier(position, map, row).await;
         }
 
         let vm = described.prepare(map, row).await?;
+        let cannot_prepare = self.check_preparation(map, row).await.err();
+        row.obstacles.extend(cannot_prepare);
         let follows_planned_vms = self.is_plan && position > 0;
         let with_vm = Trial { host: &self.host, map, vm: &vm, follows_planned_vms }.run(row).await;
 
@@ -127,6 +133,9 @@ impl Import {
             self.publish(position, row, progress, verified_bytes + copied_bytes);
         })
         .await?;
+        if !is_warm {
+            self.prepare_guest(position, row).await?;
+        }
         row.elapsed_ms = Some(start.elapsed().as_millis() as u64);
         Ok(if is_warm { ImportState::AwaitsLastRun } else { ImportState::Imported })
     }
@@ -174,7 +183,13 @@ impl Import {
     }
 
     /// Publishes the row of a VM, of which `done_bytes` have been read, and updates the progress of the whole task.
-    fn publish(&self, position: usize, row: &ImportedVm, progress: Option<Progress>, done_bytes: u64) {
+    pub(super) fn publish(
+        &self,
+        position: usize,
+        row: &ImportedVm,
+        progress: Option<Progress>,
+        done_bytes: u64,
+    ) {
         let rows = &mut self.report.lock().vms;
         rows[position] = ImportedVm { progress, ..row.clone() };
         let sum = |rows: &[ImportedVm]| {
