@@ -17,6 +17,7 @@ networks     |--minutes 60                |network_faults   |the network checks 
 guard        |                            |                 |the sensors of the guard            |200 replays of the incident with real cron, and the time to notify (15 minutes)
 guard-debian |                            |                 |the verdicts of the guard           |that Debian 12 and 13 cause no finding, and the time for 200,000 files
 guard-soak   |                            |guard_soak       |the surveys of the guard            |the cost of a guard during an hour of migrations and backups
+preparation  |                            |guest_preparation|the preparation of imported guests  |that virt-v2v makes a Debian boot which finds no disk after its import
 console      |                            |console_rules    |the web console                     |the design rules of the console with 1,000 volumes (needs Node.js)
 upgrade      |--from BINARY               |upgrade          |a format on the wire or in the map  |a rolling upgrade from an earlier version while a client writes
 package      |                            |                 |the package, its units or programs  |installing, using, upgrading and removing the package on Debian 12 and 13
@@ -153,6 +154,18 @@ suite_guard_soak() {
     unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak cargo test --workspace --locked \
         --test suites guard_soak:: -- --ignored --nocapture
     require_goals
+}
+
+suite_preparation() {
+    # libguestfs needs mdadm and lvm2, whose udev rules and cron jobs start by themselves.
+    [ ! -d /run/systemd/system ] || command -v virt-v2v-in-place >/dev/null ||
+        fail "missing: virt-v2v, which brings the services of mdadm and lvm2; get it with: apt-get install --no-install-recommends virt-v2v"
+    [ "$(id -u)" = 0 ] || fail "only root can confine the tool; run this suite as root"
+    # shellcheck disable=SC2086 # a list of words
+    install_packages $PACKAGE_TEST_PACKAGES virt-v2v nbdkit fdisk e2fsprogs
+    build_tests_and_release
+    tests/fixtures/debian/unprepared.sh "$(target_dir)/unprepared"
+    run_unlimited suites --ignored guest_preparation::
 }
 
 suite_console() {

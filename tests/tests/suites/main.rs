@@ -4,6 +4,7 @@ mod alarm_faults;
 mod console_rules;
 mod disasters;
 mod guard_soak;
+mod guest_preparation;
 mod network_faults;
 mod snapshot_figures;
 mod soak;

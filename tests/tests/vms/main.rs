@@ -7,6 +7,7 @@ mod disk_formats;
 mod domains;
 mod import_command;
 mod import_packages;
+mod import_preparation;
 mod import_runs;
 mod import_sources;
 mod lifecycle;
