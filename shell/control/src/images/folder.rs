@@ -11,6 +11,11 @@ use std::ops::Range;
 /// Maximum length of one read.
 pub const MAX_READ_BYTES: usize = 8 << 20;
 
+/// The code of the error for a file that its server refuses to open or read, as ESXi does with a locked disk.
+pub const SOURCE_UNREADABLE: &str = "source-unreadable";
+/// The code of the error for a server that stays away, or denies the login.
+pub const SOURCE_UNREACHABLE: &str = "source-unreachable";
+
 /// The place in which the path of a file is written.
 #[derive(Clone, Copy)]
 pub enum Referrer<'a> {

@@ -8,6 +8,7 @@ pub mod guest;
 mod gzip;
 mod hints;
 mod joined;
+mod line;
 mod ova;
 mod package;
 mod prepared;

@@ -1,13 +1,22 @@
-//! A blocking SFTP client that can only read.
+//! An SFTP client that can only read. Any number of calls may run at once, and their requests share the connection.
+//!
+//! A call must be polled to its end while the session lives, because a dropped one may leave a file open.
 //!
 //! Source: draft-ietf-secsh-filexfer-02, which is version 3 of the protocol.
 
 use crate::images::folder::Entry;
-use bytes::{Buf, Bytes, TryGetError};
+use bytes::{Buf, Bytes, BytesMut, TryGetError};
+use futures::future::try_join_all;
+use parking_lot::Mutex;
 use rustix::fs::FileType;
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
-use std::os::unix::net::UnixStream;
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::sync::{OnceCell, mpsc, oneshot};
+use tokio::time::{Instant, sleep_until, timeout};
 
 const PROTOCOL_VERSION: u32 = 3;
 const INIT: u8 = 1;
@@ -25,27 +34,37 @@ const DATA: u8 = 103;
 const NAME: u8 = 104;
 const ATTRS: u8 = 105;
 const STATUS_EOF: u32 = 1;
+const STATUS_NO_SUCH_FILE: u32 = 2;
 /// The flags and the empty attributes with which a file is opened.
 const FOR_READING: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 0];
-/// The length of a read that every server supports (section 3).
-const PIECE_BYTES: usize = 32 << 10;
+/// The longest read that old versions of OpenSSH answer in full. Shorter ones are slower.
+pub(super) const PIECE_BYTES: usize = 64 << 10;
 /// The largest packet that OpenSSH allows.
 const MAX_PACKET_BYTES: usize = 256 << 10;
 const MAX_LISTING_BYTES: usize = 16 << 20;
+/// The longest handle that the protocol allows (section 6.2).
+const MAX_HANDLE_BYTES: usize = 256;
+/// Number of open files at which those without a running read are closed.
 const MAX_OPEN_FILES: usize = 32;
+/// Number of requests that may await their answers. Their data must exceed the 2 MiB that OpenSSH lets travel at once.
+pub(super) const MAX_REQUESTS: usize = 512;
+/// Time without a byte after which a connection is given up, although its server still answers keepalives.
+const STALL_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The failure of a request.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum Fault {
-    /// The session is unusable, and another one may succeed.
-    #[error("{0}")]
-    Connection(#[from] io::Error),
+    /// The session has ended, and another one may succeed.
+    #[error("the connection has closed or stalled")]
+    Connection,
     #[error("the server does not follow the SFTP protocol")]
     Protocol,
     #[error("the file is shorter than expected")]
     End,
     #[error("it is not a regular file")]
     NoFile,
+    #[error("the server answers {0:?}")]
+    Missing(String),
     #[error("the server answers {0:?}")]
     Refused(String),
 }
@@ -56,38 +75,85 @@ impl From<TryGetError> for Fault {
     }
 }
 
-/// A connection to a server. It must be dropped after [`Fault::Connection`] or [`Fault::Protocol`].
+impl From<io::Error> for Fault {
+    fn from(_: io::Error) -> Self {
+        Self::Connection
+    }
+}
+
+/// The handle of a file, or the failure to open it. All running reads of the file share one.
+type OpenFile = Arc<OnceCell<Result<Bytes, Fault>>>;
+
+/// A connection to a server.
 pub(super) struct Session {
-    stream: UnixStream,
-    /// The handles of the open files, by path.
-    handles: BTreeMap<String, Bytes>,
+    requests: mpsc::Sender<Request>,
+    /// The reason for which the session has ended.
+    end: Arc<OnceLock<Fault>>,
+    /// The files by their paths.
+    files: Mutex<BTreeMap<String, OpenFile>>,
+}
+
+struct Request {
+    kind: u8,
+    /// A path or a handle.
+    subject: Bytes,
+    rest: Vec<u8>,
+    reply: oneshot::Sender<Answer>,
+}
+
+struct Answer {
+    kind: u8,
+    body: Bytes,
 }
 
 impl Session {
-    pub(super) fn begin(mut stream: UnixStream) -> Result<Self, Fault> {
-        stream.write_all(&string(&[&[INIT][..], &PROTOCOL_VERSION.to_be_bytes()].concat()))?;
-        let mut session = Self { stream, handles: BTreeMap::new() };
-        session.receive(VERSION)?.1.map(|_| session)
+    /// Greets the server, and starts the task that uses `stream`. The task ends with the session.
+    pub(super) async fn begin(mut stream: UnixStream) -> Result<Self, Fault> {
+        timeout(STALL_TIMEOUT, greet(&mut stream)).await.map_err(|_| Fault::Connection)??;
+
+        let (requests, mut queue) = mpsc::channel(MAX_REQUESTS);
+        let end = Arc::new(OnceLock::new());
+        let session = Self { requests, end: end.clone(), files: Mutex::default() };
+        tokio::spawn(async move {
+            // The callers wake when `queue` and `pending` are dropped, and must then find the reason.
+            let mut pending = BTreeMap::new();
+            if let Err(fault) = exchange(stream, &mut queue, &mut pending).await {
+                end.get_or_init(|| fault);
+            }
+        });
+        Ok(session)
+    }
+
+    /// Returns the reason if the session has ended.
+    pub(super) fn end(&self) -> Option<Fault> {
+        self.requests.is_closed().then(|| self.reason())
     }
 
     /// Returns the path without links, and true for a folder.
-    pub(super) fn resolve(&mut self, path: &str) -> Result<(String, bool), Fault> {
-        let mut names = self.ask(REALPATH, path.as_bytes(), &[], NAME)?;
+    pub(super) async fn resolve(&self, path: &str) -> Result<(String, bool), Fault> {
+        let mut names = self.ask_about(REALPATH, path, &[], NAME).await?;
         names.try_get_u32()?;
         let real = take_text(&mut names)?;
-        let is_folder = self.file_type(&real)? == FileType::Directory;
+        let is_folder = self.file_type(&real).await? == FileType::Directory;
         Ok((real, is_folder))
     }
 
     /// Lists a folder without following links.
-    pub(super) fn list(&mut self, path: &str) -> Result<Vec<(Entry, FileType)>, Fault> {
-        // ESXi locks an open file, and on NFS that lock would appear in the list.
-        self.close_files()?;
-        let handle = take_string(&mut self.ask(OPENDIR, path.as_bytes(), &[], HANDLE)?)?;
+    ///
+    /// ESXi locks an open file, and on NFS that lock would appear in the list. No read may therefore run meanwhile.
+    pub(super) async fn list(&self, path: &str) -> Result<Vec<(Entry, FileType)>, Fault> {
+        self.close_idle_files().await?;
+        let handle = take_handle(self.ask_about(OPENDIR, path, &[], HANDLE).await?)?;
+        let entries = self.entries(&handle).await;
+        self.ask(CLOSE, handle, &[], STATUS).await?;
+        entries
+    }
+
+    async fn entries(&self, folder: &Bytes) -> Result<Vec<(Entry, FileType)>, Fault> {
         let mut entries = Vec::new();
         let mut budget = MAX_LISTING_BYTES;
         loop {
-            let mut names = match self.ask(READDIR, &handle, &[], NAME) {
+            let mut names = match self.ask(READDIR, folder.clone(), &[], NAME).await {
                 Err(Fault::End) => break,
                 names => names?,
             };
@@ -98,94 +164,156 @@ impl Session {
                 entries.push(take_attributes(name, &mut names)?);
             }
         }
-        self.ask(CLOSE, &handle, &[], STATUS)?;
         entries.retain(|(it, _)| !matches!(&*it.name, "" | "." | "..") && !it.name.contains('/'));
         Ok(entries)
     }
 
     /// Reads exactly `length` bytes. All pieces are requested at once, so that the connection stays busy.
-    ///
-    /// A piece is a range of at most `PIECE_BYTES`. If the server returns only a part of one, the next round asks for the
-    /// rest.
-    pub(super) fn read(&mut self, path: &str, offset: u64, length: usize) -> Result<Vec<u8>, Fault> {
-        let handle = self.open(path)?;
+    pub(super) async fn read(&self, path: &str, offset: u64, length: usize) -> Result<Vec<u8>, Fault> {
+        // Holding `file` keeps it open.
+        let file = self.files.lock().entry(path.into()).or_default().clone();
+        let handle = file.get_or_init(|| self.open(path)).await.clone()?;
+
         let mut data = vec![0; length];
-        let starts = (0..length).step_by(PIECE_BYTES);
-        let mut missing = Vec::from_iter(starts.map(|start| start..length.min(start + PIECE_BYTES)));
-
-        while !missing.is_empty() {
-            let mut asked = BTreeMap::from_iter((0..).zip(std::mem::take(&mut missing)));
-            let requests = asked.iter().flat_map(|(id, piece)| {
-                let start = offset.saturating_add(piece.start as u64).to_be_bytes();
-                request(READ, *id, &handle, &[&start[..], &(piece.len() as u32).to_be_bytes()].concat())
-            });
-            self.stream.write_all(&Vec::from_iter(requests))?;
-
-            // Receive all answers before looking at one, so that a refusal leaves the session usable.
-            let answers: Vec<_> = asked.keys().map(|_| self.receive(DATA)).collect::<Result<_, _>>()?;
-            for (id, answer) in answers {
-                let bytes = take_string(&mut answer?)?;
-                let piece = asked.remove(&id).filter(|piece| (1..=piece.len()).contains(&bytes.len()));
-                let piece = piece.ok_or(Fault::Protocol)?;
-
-                let end = piece.start + bytes.len();
-                data[piece.start..end].copy_from_slice(&bytes);
-                if end < piece.end {
-                    missing.push(end..piece.end);
-                }
-            }
-        }
-
+        let pieces = data.chunks_mut(PIECE_BYTES).enumerate().map(|(index, piece)| {
+            self.fill(&handle, offset.saturating_add((index * PIECE_BYTES) as u64), piece)
+        });
+        try_join_all(pieces).await?;
         Ok(data)
     }
 
-    fn open(&mut self, path: &str) -> Result<Bytes, Fault> {
-        if let Some(handle) = self.handles.get(path) {
-            return Ok(handle.clone());
+    /// Reads one piece. The server may return only a part of it at a time.
+    async fn fill(&self, handle: &Bytes, mut offset: u64, mut missing: &mut [u8]) -> Result<(), Fault> {
+        while !missing.is_empty() {
+            let range = [&offset.to_be_bytes()[..], &(missing.len() as u32).to_be_bytes()].concat();
+            let bytes = take_string(&mut self.ask(READ, handle.clone(), &range, DATA).await?)?;
+            let part = missing.split_off_mut(..bytes.len()).filter(|part| !part.is_empty());
+            part.ok_or(Fault::Protocol)?.copy_from_slice(&bytes);
+            offset = offset.saturating_add(bytes.len() as u64);
         }
-        if self.handles.len() >= MAX_OPEN_FILES {
-            self.close_files()?;
-        }
-        if self.file_type(path)? != FileType::RegularFile {
-            return Err(Fault::NoFile);
-        }
-        let handle = take_string(&mut self.ask(OPEN, path.as_bytes(), &FOR_READING, HANDLE)?)?;
-        self.handles.insert(path.into(), handle.clone());
-        Ok(handle)
+        Ok(())
     }
 
-    fn close_files(&mut self) -> Result<(), Fault> {
-        std::mem::take(&mut self.handles)
-            .values()
-            .try_for_each(|it| self.ask(CLOSE, it, &[], STATUS).map(drop))
+    /// Opens a file that is in `files`. A failure removes it from there, so that a later read tries again.
+    async fn open(&self, path: &str) -> Result<Bytes, Fault> {
+        let opening = async {
+            if self.files.lock().len() > MAX_OPEN_FILES {
+                self.close_idle_files().await?;
+            }
+            if self.file_type(path).await? != FileType::RegularFile {
+                return Err(Fault::NoFile);
+            }
+            take_handle(self.ask_about(OPEN, path, &FOR_READING, HANDLE).await?)
+        };
+        opening.await.inspect_err(|_| drop(self.files.lock().remove(path)))
     }
 
-    fn file_type(&mut self, path: &str) -> Result<FileType, Fault> {
-        Ok(take_attributes(String::new(), &mut self.ask(LSTAT, path.as_bytes(), &[], ATTRS)?)?.1)
+    async fn close_idle_files(&self) -> Result<(), Fault> {
+        let idle = Vec::from_iter(self.files.lock().extract_if(.., |_, file| Arc::strong_count(file) == 1));
+        let handles = idle.into_iter().filter_map(|(_, file)| file.get()?.clone().ok());
+        try_join_all(handles.map(|handle| self.ask(CLOSE, handle, &[], STATUS))).await.map(drop)
     }
 
-    fn ask(&mut self, kind: u8, subject: &[u8], rest: &[u8], expected: u8) -> Result<Bytes, Fault> {
-        self.stream.write_all(&request(kind, 0, subject, rest))?;
-        self.receive(expected)?.1
+    async fn file_type(&self, path: &str) -> Result<FileType, Fault> {
+        let mut attributes = self.ask_about(LSTAT, path, &[], ATTRS).await?;
+        Ok(take_attributes(String::new(), &mut attributes)?.1)
     }
 
-    /// Returns the ID of the next answer, and its body or the server's refusal.
-    fn receive(&mut self, expected: u8) -> Result<(u32, Result<Bytes, Fault>), Fault> {
-        let mut length = [0; 4];
-        self.stream.read_exact(&mut length)?;
-        let length = Some(u32::from_be_bytes(length) as usize).filter(|length| *length <= MAX_PACKET_BYTES);
-        let mut packet = vec![0; length.ok_or(Fault::Protocol)?];
-        self.stream.read_exact(&mut packet)?;
-        let mut packet = Bytes::from(packet);
-        match (packet.try_get_u8()?, packet.try_get_u32()?) {
-            (kind, id) if kind == expected => Ok((id, Ok(packet))),
-            (STATUS, id) => match packet.try_get_u32()? {
-                STATUS_EOF => Ok((id, Err(Fault::End))),
-                _ => Ok((id, Err(Fault::Refused(take_text(&mut packet)?)))),
-            },
+    async fn ask_about(&self, kind: u8, path: &str, rest: &[u8], expected: u8) -> Result<Bytes, Fault> {
+        self.ask(kind, Bytes::copy_from_slice(path.as_bytes()), rest, expected).await
+    }
+
+    /// Returns the body of the answer, or the server's refusal.
+    async fn ask(&self, kind: u8, subject: Bytes, rest: &[u8], expected: u8) -> Result<Bytes, Fault> {
+        let (reply, answer) = oneshot::channel();
+        let request = Request { kind, subject, rest: rest.into(), reply };
+        self.requests.send(request).await.map_err(|_| self.reason())?;
+
+        let Answer { kind, mut body } = answer.await.map_err(|_| self.reason())?;
+        match kind {
+            _ if kind == expected => Ok(body),
+            STATUS => Err(match body.try_get_u32()? {
+                STATUS_EOF => Fault::End,
+                STATUS_NO_SUCH_FILE => Fault::Missing(take_text(&mut body)?),
+                _ => Fault::Refused(take_text(&mut body)?),
+            }),
             _ => Err(Fault::Protocol),
         }
     }
+
+    fn reason(&self) -> Fault {
+        self.end.get().cloned().unwrap_or(Fault::Connection)
+    }
+}
+
+async fn greet(stream: &mut UnixStream) -> Result<(), Fault> {
+    stream.write_all(&string(&[&[INIT][..], &PROTOCOL_VERSION.to_be_bytes()].concat())).await?;
+    let mut packet = vec![0; packet_length(stream.read_u32().await?)?];
+    stream.read_exact(&mut packet).await?;
+    if packet.first() == Some(&VERSION) { Ok(()) } else { Err(Fault::Protocol) }
+}
+
+/// Sends the requests of `queue`, and hands out their answers, until the session is dropped or the connection fails.
+async fn exchange(
+    mut stream: UnixStream,
+    queue: &mut mpsc::Receiver<Request>,
+    pending: &mut BTreeMap<u32, oneshot::Sender<Answer>>,
+) -> Result<(), Fault> {
+    let (mut reader, mut writer) = stream.split();
+    let mut outgoing = BytesMut::new();
+    let mut incoming = BytesMut::new();
+    let mut id = 0_u32;
+    let mut silent_since = Instant::now();
+    loop {
+        incoming.reserve(MAX_PACKET_BYTES);
+        // A server could answer requests without reading them.
+        let has_room = pending.len() < MAX_REQUESTS && outgoing.len() < MAX_PACKET_BYTES;
+
+        // The order collects many requests for one write.
+        tokio::select! {
+            biased;
+            next = queue.recv(), if has_room => {
+                let Some(Request { kind, subject, rest, reply }) = next else { return Ok(()) };
+                if pending.is_empty() {
+                    silent_since = Instant::now();
+                }
+                id = id.wrapping_add(1);
+                pending.insert(id, reply);
+                outgoing.extend_from_slice(&request(kind, id, &subject, &rest));
+            }
+            written = writer.write_buf(&mut outgoing), if !outgoing.is_empty() => drop(written?),
+            count = reader.read_buf(&mut incoming) => {
+                if count? == 0 {
+                    return Err(Fault::Connection);
+                }
+                silent_since = Instant::now();
+                while let Some(mut body) = take_packet(&mut incoming)? {
+                    let kind = body.try_get_u8()?;
+                    let reply = pending.remove(&body.try_get_u32()?).ok_or(Fault::Protocol)?;
+                    // The read may have failed at another piece.
+                    _ = reply.send(Answer { kind, body });
+                }
+            }
+            () = sleep_until(silent_since + STALL_TIMEOUT), if !pending.is_empty() || !has_room => {
+                return Err(Fault::Connection);
+            }
+        }
+    }
+}
+
+fn packet_length(stated: u32) -> Result<usize, Fault> {
+    Some(stated as usize).filter(|length| *length <= MAX_PACKET_BYTES).ok_or(Fault::Protocol)
+}
+
+/// Removes the first packet from `incoming`, if it is complete.
+fn take_packet(incoming: &mut BytesMut) -> Result<Option<Bytes>, Fault> {
+    let Some((stated, rest)) = incoming.split_first_chunk() else { return Ok(None) };
+    let length = packet_length(u32::from_be_bytes(*stated))?;
+    if rest.len() < length {
+        return Ok(None);
+    }
+    incoming.advance(size_of::<u32>());
+    Ok(Some(incoming.split_to(length).freeze()))
 }
 
 fn string(bytes: &[u8]) -> Vec<u8> {
@@ -200,6 +328,12 @@ fn request(kind: u8, id: u32, subject: &[u8], rest: &[u8]) -> Vec<u8> {
 fn take_string(packet: &mut Bytes) -> Result<Bytes, Fault> {
     let length = packet.try_get_u32()? as usize;
     (length <= packet.len()).then(|| packet.split_to(length)).ok_or(Fault::Protocol)
+}
+
+fn take_handle(mut packet: Bytes) -> Result<Bytes, Fault> {
+    let handle = take_string(&mut packet)?;
+    // A copy does not keep the receive buffer alive.
+    (handle.len() <= MAX_HANDLE_BYTES).then(|| Bytes::copy_from_slice(&handle)).ok_or(Fault::Protocol)
 }
 
 fn take_text(packet: &mut Bytes) -> Result<String, Fault> {
@@ -225,24 +359,4 @@ fn take_attributes(name: String, packet: &mut Bytes) -> Result<(Entry, FileType)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn read(length: usize, answers: &[(u32, &[u8])]) -> Result<Vec<u8>, Fault> {
-        let (stream, mut server) = UnixStream::pair().unwrap();
-        answers.iter().for_each(|(id, data)| server.write_all(&request(DATA, *id, data, &[])).unwrap());
-        server.shutdown(std::net::Shutdown::Write).unwrap();
-        Session { stream, handles: [("a".into(), Bytes::new())].into() }.read("a", 0, length)
-    }
-
-    #[test]
-    fn answers_may_be_short_or_out_of_order_but_never_leave_a_gap() {
-        let first = [7; PIECE_BYTES];
-        let data = read(PIECE_BYTES + 3, &[(1, b"a"), (0, &first), (0, b"bc")]).unwrap();
-        assert_eq!(data, [&first[..], b"abc"].concat());
-        assert!(matches!(read(PIECE_BYTES + 1, &[(1, b"a"), (1, b"a")]), Err(Fault::Protocol)));
-        assert!(matches!(read(1, &[(0, b"ab")]), Err(Fault::Protocol)));
-        assert!(matches!(read(1, &[(0, b"")]), Err(Fault::Protocol)));
-        assert!(matches!(read(2, &[(0, b"a")]), Err(Fault::Connection(_))));
-    }
-}
+mod tests;

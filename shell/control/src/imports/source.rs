@@ -31,7 +31,7 @@ impl Source {
     ) -> Result<Self, ApiError> {
         let mut esxi = None;
         if request.source.starts_with(ESXI_SCHEME) && request.xml.is_none() {
-            esxi = Some(Esxi::new(Login::new(caller, &request).await?, report.clone()));
+            esxi = Some(Esxi::new(Login::new(caller, &request).await?, report.clone())?);
         } else if request.source.contains("://") {
             let error = invalid(format!("the source must be a path, or start with {ESXI_SCHEME}"));
             return Err(error.hint("download the file to a host first").field("source"));

@@ -5,11 +5,13 @@
 use super::invalid;
 use crate::callers::Caller;
 use crate::images::fetch::is_local;
+use crate::images::folder::SOURCE_UNREACHABLE;
 use crate::system::host_paths::{descriptor_path, only_at_socket};
 use crate::system::programs::in_memory;
 use crate::system::unit::spawn_job;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use futures::future::BoxFuture;
 use holdfast_api::imports::{ESXI_SCHEME, ImportVms, SourceKeys};
 use holdfast_api::{ApiError, ErrorKind};
 use std::fs::{File, Permissions};
@@ -106,6 +108,7 @@ impl Address {
         }
 
         Err(ApiError::new(ErrorKind::Refused, format!("no SSH server answers at {host}, port {port}"))
+            .code(SOURCE_UNREACHABLE)
             .hint("start the service TSM-SSH on the ESXi host, and check its firewall"))
     }
 }
@@ -162,8 +165,7 @@ impl Login {
         Ok(Self { address, server, known_hosts, secret, askpass })
     }
 
-    /// Starts a client that connects `stream` to the SFTP server. It exits when the stream closes.
-    pub(super) async fn start(&self, stream: UnixStream) -> io::Result<Child> {
+    fn command(&self) -> Command {
         let mut command = Command::new("ssh");
         command.args(["-F", "/dev/null"]).args(OPTIONS.split(' ').map(|option| format!("-o{option}")));
         command.arg(format!("-oUserKnownHostsFile={}", descriptor_path(&self.known_hosts)));
@@ -178,8 +180,23 @@ impl Login {
         };
         command.args(["-l", &self.address.user, "-p", &self.server.port().to_string()]);
         command.args(["-s", "--", &self.server.ip().to_string(), "sftp"]).stderr(Stdio::piped());
-        command.stdin(OwnedFd::from(stream.try_clone()?)).stdout(OwnedFd::from(stream));
-        spawn_job("import", &mut command).await
+        command
+    }
+}
+
+/// A way to reach an SFTP server.
+pub(super) trait Client: Send + Sync {
+    /// Starts a program that connects `stream` to the server. It exits when the stream closes.
+    fn start(&self, stream: UnixStream) -> BoxFuture<'_, io::Result<Child>>;
+}
+
+impl Client for Login {
+    fn start(&self, stream: UnixStream) -> BoxFuture<'_, io::Result<Child>> {
+        Box::pin(async {
+            let mut command = self.command();
+            command.stdin(OwnedFd::from(stream.try_clone()?)).stdout(OwnedFd::from(stream));
+            spawn_job("import", &mut command).await
+        })
     }
 }
 
