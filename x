@@ -84,6 +84,7 @@ Development:
   bench backup [MIB]    compare backup and restore with plain restic on MIB of data (default: 1024)
   bench diagnose [MIB]  compare holdfast diagnose with grep, zgrep and lnav on MIB of logs (default: 1024);
                    above 2048 only gzip files are used; 10240 needs 1.7 GB of space and several minutes
+  bench import     compare an import over SSH with scp, through a line with a round trip of 20 ms (see --help)
   bench rebuild    compare the rebuild of a lost disk with four and eight hosts, and a client with and without one
   bench locality   compare requests through a host with a copy and through a host without one (needs root)
   bench migration  compare a live migration with QEMU's own, or measure the storage beside it (--mbit 1000)

@@ -35,6 +35,13 @@ bench() {
         exec bench/backup.py "${@:2}"
     fi
 
+    if [ "${1:-}" = import ]; then
+        install_packages openssh-server qemu-system-x86 qemu-utils python3 >&2
+        # shellcheck disable=SC2086 # a list of words
+        [ -n "${HOLDFAST_BIN:-}" ] || { install_packages $BUILD_PACKAGES; install_toolchain; use_release_build; } >&2
+        exec bench/import.py "${@:2}"
+    fi
+
     # shellcheck disable=SC2086 # lists of words
     install_packages $BUILD_PACKAGES $CLIENT_PACKAGES libiscsi-dev iproute2 >&2
     install_toolchain
