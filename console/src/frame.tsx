@@ -128,9 +128,11 @@ function Banner() {
 }
 
 export const Progress = ({ of }: { of: Task | Transfer }) => {
-  const { done_bytes = 0, total_bytes = 0 } = of.progress ?? {};
+  const { done_bytes = 0, total_bytes = 0, remaining_seconds } = of.progress ?? {};
   const share = total_bytes ? done_bytes / total_bytes : undefined;
-  const left = share && share > 0.02 ? ((now.value - of.started_ms) * (1 - share)) / share : 0;
+  // A task's host estimates its time. Only this tab knows an upload.
+  const uploadLeft = () => (share && share > 0.02 ? ((now.value - of.started_ms) * (1 - share)) / share : 0);
+  const left = "cancel" in of ? uploadLeft() : (remaining_seconds ?? 0) * 1000;
   return (
     <span class="progress">
       <progress max={1} value={share} aria-label={of.description} />

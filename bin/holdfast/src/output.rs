@@ -92,14 +92,15 @@ pub fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 
-/// Returns a progress bar, which is hidden if `quiet` is set or stderr is not a terminal.
+/// Returns a progress bar, which is hidden if `quiet` is set or stderr is not a terminal. Its prefix comes last.
 pub fn progress(total: u64, quiet: bool) -> ProgressBar {
     if quiet || !io::stderr().is_terminal() {
         return ProgressBar::hidden();
     }
     let bar = ProgressBar::new(total);
     // Parsing this constant template should not fail. If it does, keep the default style.
-    if let Ok(style) = ProgressStyle::with_template("{msg} {bar:32} {binary_bytes} of {binary_total_bytes}") {
+    let template = "{msg} {bar:32} {binary_bytes} of {binary_total_bytes}{prefix}";
+    if let Ok(style) = ProgressStyle::with_template(template) {
         bar.set_style(style);
     }
     bar

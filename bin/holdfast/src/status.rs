@@ -59,9 +59,7 @@ impl Status {
 
 fn rebuild_line(rebuild: cluster::Rebuild) -> String {
     let outlook = match (rebuild.remaining_seconds, rebuild.stalled_seconds) {
-        (Some(..60), _) => "less than a minute left".to_owned(),
-        (Some(seconds @ 3600..36_000), _) => format!("about {}h {}m left", seconds / 3600, seconds / 60 % 60),
-        (Some(seconds), _) => format!("about {} left", summary::span_text(seconds)),
+        (Some(seconds), _) => summary::time_left(seconds),
         (_, Some(seconds)) => format!("no copy was finished for {}", summary::span_text(seconds)),
         _ if rebuild.waiting => "waiting for a host or a disk".to_owned(),
         _ => "no estimate yet".to_owned(),

@@ -19,6 +19,15 @@ pub fn span_text(seconds: u64) -> String {
     }
 }
 
+/// Formats an estimate of the remaining time.
+pub fn time_left(seconds: u64) -> String {
+    match seconds {
+        ..60 => "less than a minute left".to_owned(),
+        3600..36_000 => format!("about {}h {}m left", seconds / 3600, seconds / 60 % 60),
+        _ => format!("about {} left", span_text(seconds)),
+    }
+}
+
 pub fn load_text(load: Load, cpus: u64, memory: u64) -> String {
     let [used, memory] = [load.memory_used, memory].map(size::show);
     format!("{} % of {cpus} CPUs, {used} of {memory} memory", load.cpu_percent)

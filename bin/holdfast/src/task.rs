@@ -111,6 +111,7 @@ pub async fn follow(client: &Client, id: u64, quiet: bool) -> Result<tasks::Task
         }
         if let Some(progress) = task.progress {
             bar.set_message(task.description);
+            bar.set_prefix(outlook(progress));
             bar.set_length(progress.total_bytes);
             bar.set_position(progress.done_bytes);
         }
@@ -125,12 +126,19 @@ pub async fn follow(client: &Client, id: u64, quiet: bool) -> Result<tasks::Task
     }
 }
 
+/// Returns the remaining time as the end of a line, or nothing if it is unknown.
+pub fn outlook(progress: tasks::Progress) -> String {
+    let left = progress.remaining_seconds.map(crate::summary::time_left);
+    left.map(|left| format!(", {left}")).unwrap_or_default()
+}
+
 const COLUMNS: [&str; 6] = ["TASK", "STARTED", "HOST", "ACTOR", "DESCRIPTION", "STATE"];
 
 fn row(task: &tasks::Task, names: &HostNames) -> [String; 6] {
-    let per_cent = task.progress.map(|p| p.done_bytes * 100 / p.total_bytes.max(1));
+    let progress =
+        task.progress.map(|p| format!("{} %{}", p.done_bytes * 100 / p.total_bytes.max(1), outlook(p)));
     let state = match (task.state, &task.error) {
-        (TaskState::Running, _) => per_cent.map_or_else(|| "running".into(), |p| format!("{p} %")),
+        (TaskState::Running, _) => progress.unwrap_or_else(|| "running".into()),
         _ if task.cancelled => "cancelled".into(),
         (TaskState::Failed, Some(error)) => format!("failed: {error}"),
         (state, _) => output::api_name(&state),

@@ -52,7 +52,13 @@ function useReport({ id, state }: Task) {
 
 function Result({ of: { state, progress } }: { of: ImportedVm }) {
   const hasBar = TONES[state] === "busy" && !!progress?.total_bytes;
-  return <><State of={state} tone={TONES[state]} />{hasBar && <progress max={progress.total_bytes} value={progress.done_bytes} aria-label={state} />}</>;
+  return (
+    <>
+      <State of={state} tone={TONES[state]} />
+      {hasBar && <progress max={progress.total_bytes} value={progress.done_bytes} aria-label={state} />}
+      {hasBar && !!progress.remaining_seconds && <small> {span(progress.remaining_seconds * 1000)} left</small>}
+    </>
+  );
 }
 
 function Hardware({ of: { vm, source_networks, boot_disk }, devices }: { of: ImportedVm; devices?: ComponentChildren }) {

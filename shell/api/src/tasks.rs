@@ -76,6 +76,17 @@ pub struct Progress {
     pub done_bytes: u64,
     /// Total number of bytes to process.
     pub total_bytes: u64,
+    /// The time that the rest takes at the recent rate. It is absent for the first seconds, and while the work stands
+    /// still.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remaining_seconds: Option<u64>,
+}
+
+impl Progress {
+    /// Returns a progress without an estimate. The host that executes the task adds that.
+    pub const fn new(done_bytes: u64, total_bytes: u64) -> Self {
+        Self { done_bytes, total_bytes, remaining_seconds: None }
+    }
 }
 
 /// The time to wait for a task to finish.

@@ -96,7 +96,7 @@ pub fn send(report: &Report) -> io::Result<()> {
 
 pub fn report_progress(done_bytes: u64, total_bytes: u64) {
     // If the daemon is gone, the closed input ends this process.
-    let _ = send(&Report::Progress(Progress { done_bytes, total_bytes }));
+    let _ = send(&Report::Progress(Progress::new(done_bytes, total_bytes)));
 }
 
 pub fn volume_error(error: io::Error) -> Error {

@@ -265,7 +265,11 @@ async fn follow(context: &Context, client: &Client, id: u64) -> Result<Task, Api
             bar.suspend(|| tell(context, interruption.as_deref().unwrap_or("The import no longer waits.")));
         }
 
+        // The bytes on the bar are those of one VM, but the time is that of the whole import.
         let vms = live_report.vms;
+        let outlook = task::outlook(task.progress.unwrap_or_default());
+        bar.set_prefix(if vms.len() > 1 && !outlook.is_empty() { outlook + " for all" } else { outlook });
+
         for (position, vm) in vms.iter().enumerate() {
             let step =
                 format!("{} of {}, {}: {}", position + 1, vms.len(), report::label(vm), report::state(vm));

@@ -278,7 +278,7 @@ pub(super) async fn fetch(
                 let done_bytes = tokio::fs::metadata(file).await.map_or(0, |m| m.len());
                 // Other downloads share the folder, and a server need not announce the length.
                 check_space(file, total_bytes.saturating_sub(done_bytes)).await?;
-                tell(Progress { done_bytes, total_bytes: total_bytes.max(done_bytes) });
+                tell(Progress::new(done_bytes, total_bytes.max(done_bytes)));
             }
         }
     }

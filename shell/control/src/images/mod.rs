@@ -116,7 +116,7 @@ fn volumes_to_fill(
     const DELETED: &str = "the volume or image to copy no longer exists";
     let target = |volume: &Volume| {
         let writer = map.writers.get(&volume.id).and_then(|writer| writer.process);
-        let before = Progress { done_bytes: 0, total_bytes: 0 };
+        let before = Progress::new(0, 0);
         Target {
             id: volume.id,
             bytes: volume.size,

@@ -434,9 +434,7 @@ impl Prepared {
         let mut earlier = 0;
         let total_bytes = self.checksum_bytes();
         for (file, stated) in &self.checksums {
-            package
-                .verify(file, stated, |done| tell(Progress { done_bytes: earlier + done, total_bytes }))
-                .await?;
+            package.verify(file, stated, |done| tell(Progress::new(earlier + done, total_bytes))).await?;
             earlier += file.length;
         }
         Ok(())

@@ -98,7 +98,7 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
             }
             let bytes = range.bytes() as u64;
             let done_bytes = (done.fetch_add(bytes, Ordering::Relaxed) + bytes).min(total_bytes);
-            shared.tasks.set_progress(task, Progress { done_bytes, total_bytes });
+            shared.tasks.set_progress(task, Progress::new(done_bytes, total_bytes));
         }
         Ok::<_, ApiError>(())
     };

@@ -169,9 +169,7 @@ impl Source<'_> {
                 .set_limit(self.limit().filter(|_| matches!(transfer, Ok(MemoryTransfer::Copying { .. }))));
         }
         if let Ok(MemoryTransfer::Copying { done, total, .. }) = transfer {
-            self.shared
-                .tasks
-                .set_progress(self.migration.target.task, Progress { done_bytes: done, total_bytes: total });
+            self.shared.tasks.set_progress(self.migration.target.task, Progress::new(done, total));
         }
         transfer.map_err(|error| error.to_string())
     }

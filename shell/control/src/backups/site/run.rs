@@ -168,7 +168,7 @@ impl Run<'_> {
 
             let written = self.running.iter().filter_map(|(task, part)| written_bytes(&map, *task, part));
             let done_bytes = written.fold(self.ended_bytes, u64::saturating_add);
-            shared.tasks.set_progress(self.task, Progress { done_bytes, total_bytes });
+            shared.tasks.set_progress(self.task, Progress::new(done_bytes, total_bytes));
 
             if waiting.is_empty() && self.running.is_empty() {
                 return Ok(());

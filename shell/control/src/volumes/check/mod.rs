@@ -297,8 +297,7 @@ pub(crate) async fn volume(
         skipped.extend(checked.skipped);
 
         let done = u64::from(total) - segments.len() as u64;
-        let progress =
-            Progress { done_bytes: done * SEGMENT_BYTES, total_bytes: u64::from(total) * SEGMENT_BYTES };
+        let progress = Progress::new(done * SEGMENT_BYTES, u64::from(total) * SEGMENT_BYTES);
         shared.tasks.set_progress(task, progress);
     }
 

@@ -199,7 +199,7 @@ impl Import {
                 .fold(0, u64::saturating_add)
         };
         let done_bytes = sum(&rows[..position]).saturating_add(done_bytes).min(sum(&rows[..=position]));
-        self.host.shared.tasks.set_progress(self.task, Progress { done_bytes, total_bytes: sum(rows) });
+        self.host.shared.tasks.set_progress(self.task, Progress::new(done_bytes, sum(rows)));
     }
 }
 
