@@ -26,7 +26,7 @@ session required pam_permit.so
 END
 cat >sftp <<END
 for folder in usr etc dev; do mount --rbind /\$folder $PWD/\$folder; done
-exec unshare --root $PWD /usr/lib/openssh/sftp-server
+tee $PWD/requests | unshare --root $PWD /usr/lib/openssh/sftp-server
 END
 cat >config <<END
 HostKey $PWD/first
@@ -130,6 +130,23 @@ impl Esxi {
         self.line.must_break.store(true, SeqCst);
         until("the line is broken", LIMIT, || !self.line.must_break.load(SeqCst));
         self.line.budget.store(i64::MAX, SeqCst);
+    }
+
+    /// Returns the number of bytes of files that the newest connection has asked for, whether they are sent or not.
+    pub fn asked_bytes(&self) -> u64 {
+        const READ: u8 = 5;
+        let requests = std::fs::read(self.folder.join("requests")).expect("a client has logged in");
+        let mut rest = &requests[..];
+        let mut sum = 0;
+        while let Some((length, tail)) = rest.split_first_chunk()
+            && let Some((request, tail)) = tail.split_at_checked(u32::from_be_bytes(*length) as usize)
+        {
+            if let ([READ, ..], Some(bytes)) = (request, request.last_chunk()) {
+                sum += u64::from(u32::from_be_bytes(*bytes));
+            }
+            rest = tail;
+        }
+        sum
     }
 
     /// Returns the number of bytes that the server has sent since [`Self::break_line`].

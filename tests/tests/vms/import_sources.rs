@@ -424,6 +424,27 @@ fn disks_in_other_folders_arrive_if_the_source_includes_them() {
 }
 
 #[test]
+fn an_import_keeps_a_slow_line_busy_and_shows_its_remaining_time() {
+    let cluster = start_cluster(1);
+    let esxi = Esxi::start(&cluster.folder().join("esxi"), cluster.address(1));
+    write_vm(&esxi.datastores().join("store/a"), "A", 1, 32);
+    let request =
+        json!({ "source": esxi.url("store"), "fingerprint": esxi.fingerprint(), "password": PASSWORD });
+    let task = esxi.stall_after(2 << 20, || begin(&cluster, IMPORT, &request));
+    until("several reads are in flight on the stalled line", LIMIT, || esxi.asked_bytes() > 6 << 20);
+
+    // The line now carries one MiB in a second, so the rest cannot take only a few seconds.
+    let progress = (0..20).find_map(|_| {
+        esxi.stall_after(1 << 20, || ());
+        let task = cluster.request(1, "GET", &format!("/v1/tasks/{task}?wait_ms=1000"))?;
+        task["progress"]["remaining_seconds"].as_u64()
+    });
+    assert!(progress > Some(4), "{progress:?}");
+    let tasks = cluster.run(1, "task ls");
+    assert!(tasks.contains(" left"), "{tasks}");
+}
+
+#[test]
 fn a_password_that_has_changed_is_tried_only_once() {
     let cluster = start_cluster(1);
     let folder = cluster.folder().join("esxi");
