@@ -76,6 +76,7 @@ async fn a_password_is_tried_once_even_if_its_caller_has_left() {
             "{error}"
         );
     }
+    line.list(".").await.unwrap_err();
     assert_eq!(host.logins.load(SeqCst), 2);
 }
 
