@@ -69,13 +69,6 @@ fn shortened(message: &str) -> String {
     printable(first_line).chars().take(MAX_MESSAGE_CHARS).collect()
 }
 
-/// Returns true for a sentence of [`crate::Differences`] about hardware that a preparation replaces.
-pub fn is_superseded(sentence: &str) -> bool {
-    ["Disks move to the bus ", " gets the bus ", " gets the model ", "VMware Tools: keep them"]
-        .iter()
-        .any(|words| sentence.contains(words))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -111,10 +104,10 @@ mod tests {
         let vm = parse(include_bytes!("../testdata/esxi.vmx"), "/vmfs/volumes/ds1/dc").unwrap().remove(0);
         let vm = vm.description.unwrap();
         let networks_in_order = alloc::vec![String::new(); vm.interfaces.len()];
-        let found = plan(&vm, &Choices { networks_in_order, ..Choices::default() }, &[]).unwrap().differences;
+        let found = plan(&vm, &Choices { networks_in_order, ..Choices::default() }, &[]).differences;
 
         let all = found.changed.into_iter().chain(found.preparations);
-        let (gone, kept): (Vec<_>, Vec<_>) = all.partition(|it| is_superseded(it));
+        let (gone, kept): (Vec<_>, Vec<_>) = all.partition(|it| found.about_models.contains(it));
         assert!(gone.concat().contains("sata") && kept.concat().contains("BitLocker"));
         assert!(!["sata", "vmxnet3"].iter().any(|word| kept.concat().contains(word)), "{kept:#?}");
     }

@@ -97,6 +97,8 @@ pub struct Differences {
     pub filtered: Vec<String>,
     /// The label of the disk that boots, if that is not the first disk.
     pub boot_disk: Option<String>,
+    /// The sentences of `changed` and `preparations` that no longer apply if the guest moves to virtio.
+    pub about_models: Vec<String>,
 }
 
 /// Returns the VM that `vm` becomes in a cluster with `networks`, or its draft with every obstacle.

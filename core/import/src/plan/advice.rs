@@ -2,7 +2,7 @@
 
 use super::{Differences, Plan};
 use crate::description::{Guest, Model};
-use crate::{Description, Format};
+use crate::{Description, Format, Interface};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_settings::{Allowance, BootDevice, DiskBus, InterfaceModel, USER_NETWORK};
 
@@ -16,6 +16,7 @@ pub(super) fn differences(vm: &Description, plan: &Plan) -> Differences {
         left_out: vm.left_out.iter().cloned().chain(applicable(lost)).collect(),
         changed: changed(vm, plan),
         preparations: preparations(vm, plan),
+        about_models: [changed_models(vm, plan), needed_drivers(vm, plan)].concat(),
         filtered: filtered(plan),
         boot_disk: vm
             .boot_disk()
@@ -32,32 +33,12 @@ fn applicable<const N: usize>(all: [(bool, &str); N]) -> impl Iterator<Item = St
 fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
     let mut changes = vm.changed.clone();
     changes.extend(guessed_boot_disk(vm));
-    for (old, new) in vm.disks.iter().zip(&plan.disks) {
-        changes.extend(old.change.map(|change| format!("The disk {} {change}.", old.label)));
-        let (from, why) = match &old.bus {
-            Model::Available(bus) if *bus == new.bus => continue,
-            Model::Available(bus) if bus.can_boot(plan.settings.uefi == Some(true)) => (bus.name(), ""),
-            Model::Available(bus) => (bus.name(), ", from which UEFI cannot boot here"),
-            Model::Other(name) => (&**name, ", which Holdfast lacks"),
-        };
-        changes.push(format!(
-            "The disk {} gets the bus {} instead of {from}{why}.",
-            old.label,
-            new.bus.name()
-        ));
-    }
+    changes
+        .extend(vm.disks.iter().filter_map(|old| Some(format!("The disk {} {}.", old.label, old.change?))));
+    changes.extend(changed_models(vm, plan));
 
     for (old, new) in vm.interfaces.iter().zip(&plan.interfaces) {
-        let mut say =
-            |what: &str| changes.push(format!("The interface {} on \"{}\" {what}.", old.label, old.network));
-        let from = match &old.model {
-            Model::Available(model) => model.name(),
-            Model::Other(name) => name,
-        };
-
-        if old.model != Model::Available(new.model) {
-            say(&format!("gets the model {} instead of {from}", new.model.name()));
-        }
+        let mut say = |what: &str| changes.push(about_interface(old, what));
         if new.mac.is_none() {
             say("gets a new MAC address, so DHCP reservations and licences for the old one no longer apply");
         }
@@ -79,6 +60,38 @@ fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
         (never_boots_disk, "Its boot order has no disk, so it boots from none. `boot` sets another order."),
     ]));
     changes
+}
+
+/// Returns a sentence for each disk that gets another bus, and for each interface that gets another model.
+fn changed_models(vm: &Description, plan: &Plan) -> Vec<String> {
+    let mut changes = Vec::new();
+    for (old, new) in vm.disks.iter().zip(&plan.disks) {
+        let (from, why) = match &old.bus {
+            Model::Available(bus) if *bus == new.bus => continue,
+            Model::Available(bus) if bus.can_boot(plan.settings.uefi == Some(true)) => (bus.name(), ""),
+            Model::Available(bus) => (bus.name(), ", from which UEFI cannot boot here"),
+            Model::Other(name) => (&**name, ", which Holdfast lacks"),
+        };
+        changes.push(format!(
+            "The disk {} gets the bus {} instead of {from}{why}.",
+            old.label,
+            new.bus.name()
+        ));
+    }
+
+    for (old, new) in vm.interfaces.iter().zip(&plan.interfaces) {
+        let from = match &old.model {
+            Model::Available(model) if *model == new.model => continue,
+            Model::Available(model) => model.name(),
+            Model::Other(name) => name,
+        };
+        changes.push(about_interface(old, &format!("gets the model {} instead of {from}", new.model.name())));
+    }
+    changes
+}
+
+fn about_interface(interface: &Interface, what: &str) -> String {
+    format!("The interface {} on \"{}\" {what}.", interface.label, interface.network)
 }
 
 /// Returns a note if only VMware's firmware knew which disk boots. The label of a disk begins with its kind of controller.
@@ -103,8 +116,8 @@ pub fn grown_disk(label: &str, old_bytes: u64, new_bytes: u64) -> Option<String>
     ))
 }
 
-/// Returns what the operator should do in the guest before the import, so that it boots on its new hardware.
-fn preparations(vm: &Description, plan: &Plan) -> Vec<String> {
+/// Returns the drivers that the guest needs for its new buses and models.
+fn needed_drivers(vm: &Description, plan: &Plan) -> Vec<String> {
     let windows = plan.settings.windows == Some(true);
     let disks = vm.disks.iter().zip(&plan.disks);
     let new_buses = Vec::from_iter(
@@ -113,18 +126,31 @@ fn preparations(vm: &Description, plan: &Plan) -> Vec<String> {
     let buses = DiskBus::ALL.into_iter().filter(|bus| new_buses.contains(bus));
     let mut all = Vec::from_iter(buses.map(|bus| driver_advice(bus, windows, vm.guest)));
 
-    let has_network = !plan.interfaces.is_empty();
-    let has_all_macs = plan.interfaces.iter().all(|it| it.mac.is_some());
     let needs_tools = windows
         && (plan.disks.iter().any(|it| it.bus == DiskBus::Pvscsi)
             || plan.interfaces.iter().any(|it| it.model == InterfaceModel::Vmxnet3));
-
-    // Each piece of advice follows the condition under which it applies.
     all.extend(applicable([
         (
             vm.guest == Guest::OldWindows && !new_buses.contains(&DiskBus::Sata),
             "This version of Windows has no SATA driver: keep its disks off that bus. It will not see the CD-ROM drives.",
         ),
+        (
+            vm.is_from_vmware && needs_tools,
+            "Its drivers for pvscsi and vmxnet3 may belong to VMware Tools: keep them installed.",
+        ),
+    ]));
+    all
+}
+
+/// Returns what the operator should do in the guest before the import, so that it boots on its new hardware.
+fn preparations(vm: &Description, plan: &Plan) -> Vec<String> {
+    let windows = plan.settings.windows == Some(true);
+    let has_network = !plan.interfaces.is_empty();
+    let has_all_macs = plan.interfaces.iter().all(|it| it.mac.is_some());
+    let mut all = needed_drivers(vm, plan);
+
+    // Each piece of advice follows the condition under which it applies.
+    all.extend(applicable([
         (
             vm.tpm && windows,
             "The keys in its TPM are lost: note the recovery key, and suspend BitLocker (`manage-bde -protectors -disable C: -RebootCount 0`).",
@@ -157,10 +183,6 @@ fn preparations(vm: &Description, plan: &Plan) -> Vec<String> {
         (
             windows && vm.format != Format::Libvirt,
             "Windows must not hibernate, as it does with Fast Startup: shut it down with `shutdown /s /t 0`. It may ask for activation again.",
-        ),
-        (
-            vm.is_from_vmware && needs_tools,
-            "Its drivers for pvscsi and vmxnet3 may belong to VMware Tools: keep them installed.",
         ),
         (
             vm.format != Format::Libvirt,

@@ -57,6 +57,8 @@ pub struct Prepared {
     pub run: Option<ImportRun>,
     /// The reason why the VM's files may still change, if it runs or is suspended.
     pub in_use: Option<ApiError>,
+    /// See [`Differences::about_models`].
+    pub about_models: Vec<String>,
     /// The disks, by their `source` in the request.
     pub images: BTreeMap<String, Arc<ImageFile>>,
     /// The package of the disks; `None` for libvirt.
@@ -168,7 +170,9 @@ impl<'a> Described<'a> {
 
         let origin = ImportOrigin { task: Some(self.task), identity: self.identity, content };
         let run = continuation.into_run();
-        let prepared = Prepared { request, origin, run, in_use, images, package: self.package, checksums };
+        let about_models = plan.differences.about_models;
+        let prepared =
+            Prepared { request, origin, run, in_use, about_models, images, package: self.package, checksums };
         row.read_bytes = row.read_bytes.saturating_add(prepared.checksum_bytes());
         Ok(prepared)
     }
@@ -275,6 +279,7 @@ impl<'a> Described<'a> {
             preparations: row.preparations,
             filtered: row.filtered,
             boot_disk: row.boot_disk,
+            about_models: _,
         } = plan.differences.clone();
         row.obstacles.extend(plan.refusals.iter().cloned().map(refused));
         plan

@@ -14,7 +14,7 @@ use holdfast_control::snapshots::{take, timed_name};
 use holdfast_control::tasks::worker::deleted;
 use holdfast_control::unix_seconds;
 use holdfast_events::SnapshotAction;
-use holdfast_import::conversion::{CHANGE, TOOL, is_superseded};
+use holdfast_import::conversion::{CHANGE, TOOL};
 use holdfast_types::SnapshotKind;
 use serde_json::Value;
 
@@ -146,10 +146,8 @@ fn check_unused(vm: &Vm) -> Result<(), ApiError> {
     )))
 }
 
-/// Gives a row the hardware of a prepared guest, in place of the advice for an unprepared one.
+/// Gives a row the hardware of a prepared guest.
 fn show_prepared(row: &mut ImportedVm, model: InterfaceModel) {
-    row.changed.retain(|sentence| !is_superseded(sentence));
-    row.preparations.retain(|sentence| !is_superseded(sentence));
     row.changed.insert(0, CHANGE.into());
 
     let Some(vm) = &mut row.vm else { return };

@@ -98,6 +98,9 @@ impl Import {
         let vm = described.prepare(map, row).await?;
         let cannot_prepare = self.check_preparation(map, row).await.err();
         row.obstacles.extend(cannot_prepare);
+        if self.is_plan {
+            self.drop_interim_advice(&vm, row);
+        }
         let follows_planned_vms = self.is_plan && position > 0;
         let with_vm = Trial { host: &self.host, map, vm: &vm, follows_planned_vms }.run(row).await;
 
@@ -136,8 +139,17 @@ impl Import {
         if !is_warm {
             self.prepare_guest(position, row).await?;
         }
+        self.drop_interim_advice(&vm, row);
         row.elapsed_ms = Some(start.elapsed().as_millis() as u64);
         Ok(if is_warm { ImportState::AwaitsLastRun } else { ImportState::Imported })
+    }
+
+    /// Removes the sentences about hardware that the guest's preparation replaces.
+    fn drop_interim_advice(&self, vm: &Prepared, row: &mut ImportedVm) {
+        if self.source.request.prepare {
+            row.changed.retain(|sentence| !vm.about_models.contains(sentence));
+            row.preparations.retain(|sentence| !vm.about_models.contains(sentence));
+        }
     }
 
     /// Creates the VM, and waits until its disks are filled.
