@@ -178,7 +178,7 @@ fn is_hard_disk(drive: &Node<'_>) -> bool {
 }
 
 fn label(drive: Node<'_>) -> &str {
-    attribute(drive, "target", "dev").unwrap_or("a disk")
+    attribute(drive, "target", "dev").unwrap_or("disk")
 }
 
 /// Converts a `<disk>` element. Refuses the disk unless its data is exactly one plain file or device of this host.

@@ -458,7 +458,7 @@ fn an_import_obeys_the_stated_format_and_boot_order_and_its_dry_run_refuses_the_
         std::fs::write(&xml, domain).expect("the folder can be written");
     };
 
-    for (disks, reason) in [(plain(17), "1 to 16 disks, not 17"), (disk(0, "<readonly/>"), "is read-only")] {
+    for (disks, reason) in [(plain(17), "--without old/disk-17"), (disk(0, "<readonly/>"), "is read-only")] {
         define(disks);
         for command in [&["vm", "import", &xml, "--dry-run"][..], &["vm", "import", &xml]] {
             let said = cluster.refused(1, command);

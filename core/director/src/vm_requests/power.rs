@@ -15,6 +15,7 @@ pub enum Power {
 /// Returns the affected VMs with their commands, in the order in which to propose them.
 ///
 /// A restart skips the VMs that do not run. It is refused as a whole if one of the others could not start again.
+/// A start skips the VMs whose import is unfinished, and is refused if there are no others.
 pub fn power<'a>(
     map: &ClusterMap,
     mut vms: Vec<&'a Vm>,
@@ -28,6 +29,13 @@ pub fn power<'a>(
     if request == Power::Restart {
         vms.retain(|vm| vm.can_restart());
         check_fit(map, Demand::Restart(&vms), now)?;
+    }
+
+    if request == Power::Want(DesiredState::Running) {
+        let unfinished = Vec::from_iter(vms.extract_if(.., |vm| vm.awaits_last_run()));
+        if let Some(vm) = unfinished.first().filter(|_| vms.is_empty()) {
+            return Err(vm.unfinished_error().into());
+        }
     }
 
     let command = |vm| match request {

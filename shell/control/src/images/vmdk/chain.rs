@@ -318,9 +318,14 @@ impl Files {
                         let found = file.length;
                         return Err(refused(&file.name, DiskError::Size { by, expected, found }));
                     }
-                    need(offset + extent.bytes, file.length).map_err(|error| refused(&file.name, error))?;
                     used.files.insert(file.name.clone(), file.clone());
-                    if is_opened { Content::Flat { file, offset } } else { Content::Unopened(file) }
+                    if is_opened {
+                        Content::Flat { file, offset }
+                    } else {
+                        need(offset + extent.bytes, file.length)
+                            .map_err(|error| refused(&file.name, error))?;
+                        Content::Unopened(file)
+                    }
                 }
                 ExtentKind::Sparse => {
                     let file = &self.follow(&extent.file, Referrer::ExtentOf(&by.name), used).await?;

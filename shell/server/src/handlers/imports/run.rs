@@ -61,6 +61,10 @@ impl Import {
                     ImportState::Refused
                 }
             };
+            // The end of this task has ended the copy too, which is no failure of that VM.
+            if self.host.shared.map().tasks.get(&self.task).is_some_and(|task| task.ended.is_some()) {
+                return Err("cancelled".into());
+            }
             row.obstacles = std::mem::take(&mut row.obstacles).into_iter().map(shown).collect();
             row.error = row.error.take().or(row.obstacles.first().cloned());
             failures.extend(row.error.iter().map(|error| format!("{}: {error}", row.key)));
