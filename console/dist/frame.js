@@ -68,9 +68,11 @@ function Banner() {
     return control_quorum ? null : (_jsxs("p", { class: "banner critical", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsxs("span", { children: [_jsxs("b", { children: ["The control plane has no majority", map_age_ms ? ` (for ${span(map_age_ms)})` : "", "."] }), " Changes are blocked. Reads and writes continue where enough copies answer."] })] }));
 }
 export const Progress = ({ of }) => {
-    const { done_bytes = 0, total_bytes = 0 } = of.progress ?? {};
+    const { done_bytes = 0, total_bytes = 0, remaining_seconds } = of.progress ?? {};
     const share = total_bytes ? done_bytes / total_bytes : undefined;
-    const left = share && share > 0.02 ? ((now.value - of.started_ms) * (1 - share)) / share : 0;
+    // A task's host estimates its time. Only this tab knows an upload.
+    const uploadLeft = () => (share && share > 0.02 ? ((now.value - of.started_ms) * (1 - share)) / share : 0);
+    const left = "cancel" in of ? uploadLeft() : (remaining_seconds ?? 0) * 1000;
     return (_jsxs("span", { class: "progress", children: [_jsx("progress", { max: 1, value: share, "aria-label": of.description }), share !== undefined && `${Math.floor(share * 100)} %`, " ", left > 5000 && _jsxs("small", { children: [span(left), " left"] })] }));
 };
 /** Lists the running tasks, on every page. */

@@ -12,7 +12,7 @@ const TONES = {
     // volumes and their copies
     healthy: "ok", degraded: "warning", stalled: "critical", "in-sync": "ok", unavailable: "warning", resyncing: "busy", behind: "warning",
     // VMs and tasks
-    running: "ok", creating: "busy", starting: "busy", "shutting-down": "busy", restarting: "busy", paused: "warning", frozen: "critical", pending: "warning",
+    running: "ok", creating: "busy", unfinished: "warning", starting: "busy", "shutting-down": "busy", restarting: "busy", paused: "warning", frozen: "critical", pending: "warning",
     stopped: "off", unknown: "unknown", done: "ok", info: "info", warning: "warning", critical: "critical", error: "critical",
 };
 /** Shows a state as shape, colour and word, so that nobody depends on colour alone. */

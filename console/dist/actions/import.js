@@ -37,6 +37,10 @@ export async function openLogin(request) {
 function fields(old) {
     const rare = [
         { name: "only", label: "Only these VMs", kind: "lines", hint: "One name on each line. You can also choose in the next step.", value: old.only?.join("\n") },
+        {
+            name: "datastores", label: "Mounted datastores", kind: "lines", hint: "One UUID=FOLDER on each line, if the dry run asks for it.",
+            value: Object.entries(old.datastores ?? {}).map((pair) => pair.join("=")).join("\n"),
+        },
         ...poolField().map((field) => ({ ...field, value: old.pool ?? "" })),
         { ...copies(), value: String(old.copies ?? "") },
         { name: "memory", label: "Memory", kind: "size", hint: "defaults to that of each original", value: old.settings?.memory ? exactBytes(old.settings.memory) : "" },
@@ -49,6 +53,8 @@ function fields(old) {
     return [
         { name: "source", label: "Source", required: true, hint, value: old.source },
         { name: "tags", label: "Tags", hint: "optional, like wave1", value: old.tags?.join(", ") },
+        { name: "warm", label: "Warm run: copy the data below a vSphere snapshot while the VMs run", kind: "check", hint: "A later import without this copies only the rest.", value: old.warm },
+        { name: "prepare", label: "Add virtio drivers to the guests with virt-v2v, after a snapshot", kind: "check", value: old.prepare },
         ...rare.map((field) => ({ ...field, isRare: true })),
     ];
 }
@@ -56,9 +62,12 @@ function fields(old) {
 export const openImport = (old = {}) => openDialog({
     title: "Import VMs", about: "You see what was found before anything is imported. The source is never changed.",
     fields: fields(old), verb: "Continue",
-    act: ({ memory, tags, ...values }) => {
-        const kept = values.source === old.source ? { names: old.names, networks: old.networks, fingerprint: old.fingerprint } : {};
+    act: ({ memory, tags, datastores, ...values }) => {
+        const kept = values.source === old.source ? { names: old.names, networks: old.networks, without: old.without, fingerprint: old.fingerprint } : {};
         const request = { ...kept, ...withNumbers(values, "copies"), tags: splitNames(tags), settings: { memory: memory } };
+        const pairs = (datastores ?? []).map((line) => line.split("="));
+        if (pairs.length > 0)
+            request.datastores = Object.fromEntries(pairs.map(([datastore, ...folder]) => [datastore, folder.join("=")]));
         return request.source?.startsWith("esxi://") ? openLogin(request) : checkImport(request);
     },
 });

@@ -19,7 +19,8 @@ function listDisks(vm, heading, kept) {
     return names.length ? ` ${heading}: ${names.join(", ")}.` : "";
 }
 const nameOf = (vm) => vm.name;
-const isOff = (vm) => vm.state === "stopped" || vm.state === "creating";
+const isComplete = (vm) => vm.state !== "creating" && vm.state !== "unfinished";
+const isOff = (vm) => vm.state === "stopped" || !isComplete(vm);
 const openWindow = (vm, which) => void window.open(`${pageOf(vm)}/${which}?id=${vm.id}`, `${vm.id}-${which}`, "popup,width=1040,height=820");
 const planOfTask = async (method, path, body) => {
     const task = await dryRun(method, path, body);
@@ -77,7 +78,7 @@ export const vmActions = [
         }),
     },
     {
-        label: "Change…", role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: (vm) => vm.state !== "creating",
+        label: "Change…", role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: isComplete,
         run: (vm) => openDialog({
             title: `Change ${vm.name}`,
             about: isOff(vm) ? undefined : !may("admin") ? "The changes take effect at the next start." : "CD-ROMs, priority and the restart on another host change at once. The rest takes effect at the next start.",
@@ -116,7 +117,7 @@ export const vmActions = [
         }),
     },
     {
-        label: "Rename…", role: "admin", fits: (vm) => vm.state !== "creating",
+        label: "Rename…", role: "admin", fits: isComplete,
         run: (vm) => openDialog({
             title: `Rename ${vm.name}`, about: "Nothing restarts. The VM's volumes and backups follow the name. The guest keeps its own host name.",
             fields: [{ name: "name", label: "Name", value: vm.name, required: true }, { name: "force", label: "Even if a client uses its volumes", kind: "check" }],
@@ -124,7 +125,7 @@ export const vmActions = [
         }),
     },
     {
-        label: "Make template…", role: "admin", fits: (vm) => vm.state !== "creating",
+        label: "Make template…", role: "admin", fits: isComplete,
         run: (vm) => openDialog({
             title: `Make a template from ${vm.name}`,
             about: "The template gets the hardware and a copy of every disk, and appears under Images. The VM stays as it is. Shut it down first for a clean copy. Remove secrets first, such as passwords and private keys: every VM from the template gets the files on the disks. Run sysprep in Windows.",
@@ -134,7 +135,7 @@ export const vmActions = [
         }),
     },
     {
-        label: "Add disk…", role: "admin", route: "POST /vms/{vm}/disks", vm: nameOf, part: "disks", fits: (vm) => vm.state !== "creating",
+        label: "Add disk…", role: "admin", route: "POST /vms/{vm}/disks", vm: nameOf, part: "disks", fits: isComplete,
         run: (vm) => {
             const free = all("volume").filter((volume) => !ownerOf(volume)).map((volume) => volume.name);
             const leaving = vm.disks.filter((disk) => disk.detaching).map(({ volume }) => [volume, `${volume} (keep it attached)`]);
@@ -151,7 +152,7 @@ export const vmActions = [
         },
     },
     {
-        label: "Add interface…", role: "admin", part: "networks", fits: (vm) => vm.state !== "creating",
+        label: "Add interface…", role: "admin", part: "networks", fits: isComplete,
         run: (vm) => openDialog({
             title: `Add a network interface to ${vm.name}`,
             fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }, modelField(vm.interfaces[0]?.model)],
@@ -159,7 +160,7 @@ export const vmActions = [
             act: async (values) => void (await callApi("POST", `${vmPath(vm)}/interfaces`, values)),
         }),
     },
-    ...protections("vm", (vm) => vm.state !== "creating"),
+    ...protections("vm", isComplete),
     {
         label: "Reset…", role: "operator", route: "POST /vms/{vm}/reset", vm: nameOf, isDangerous: true, fits: (vm) => vm.state === "running" || vm.state === "paused",
         run: (vm) => openDialog({
@@ -183,7 +184,7 @@ export const vmActions = [
             };
             openDialog({
                 title: `Delete ${vm.name}?`,
-                about: `${vm.state === "creating" ? "The unfinished VM is discarded." : binNotice("VM")}${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
+                about: `${isComplete(vm) ? binNotice("VM") : "The unfinished VM is discarded."}${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
                 fields: may("admin") ? [force, PERMANENTLY] : [force], verb: "Delete",
                 request: ({ force, now = false }) => ["DELETE", `${vmPath(vm)}?force=${force}&now=${now}`],
                 done: (deleted) => {

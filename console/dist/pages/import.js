@@ -1,5 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-// The page of an import or of its plan: what was found, the choices, the progress and the results.
+import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 import { useEffect, useState } from "preact/hooks";
 import { Buttons } from "../actions.js";
 import { checkImport, draft, openImport, openLogin } from "../actions/import.js";
@@ -15,11 +14,13 @@ const POLL_MS = 1000;
 const MAX_OPEN_NAMES = 6;
 const TONES = {
     waiting: "off", checking: "busy", copying: "busy", ready: "ok", imported: "ok", "already-imported": "info", refused: "critical", failed: "critical", cancelled: "off",
+    "awaits-last-run": "info",
+    preparing: "busy", unprepared: "critical",
 };
-const isHere = (it) => it.state === "imported" || it.state === "already-imported";
+const isHere = (it) => it.state === "imported" || it.state === "already-imported" || it.state === "unprepared";
 const label = (it) => it.original_name || it.key;
 // The page has its own way to choose a network.
-const errorText = ({ detail, hint, field }) => (hint && field !== "networks" ? `${detail} – ${hint}` : detail);
+const errorText = ({ detail, hint, field }) => (hint && field !== "networks" ? `${detail} – ${hint.replace(/with `without` \S+$/, "by unticking under Hardware")}` : detail);
 const sum = (vms, of) => vms.reduce((total, it) => total + of(it), 0);
 const duration = (ms) => span(Math.max(ms, 1000));
 /** Fetches the report until the task has ended. Each request waits for the one before, so a slow host still gets through. */
@@ -45,22 +46,23 @@ function useReport({ id, state }) {
 }
 function Result({ of: { state, progress } }) {
     const hasBar = TONES[state] === "busy" && !!progress?.total_bytes;
-    return _jsxs(_Fragment, { children: [_jsx(State, { of: state, tone: TONES[state] }), hasBar && _jsx("progress", { max: progress.total_bytes, value: progress.done_bytes, "aria-label": state })] });
+    return (_jsxs(_Fragment, { children: [_jsx(State, { of: state, tone: TONES[state] }), hasBar && _jsx("progress", { max: progress.total_bytes, value: progress.done_bytes, "aria-label": state }), hasBar && !!progress.remaining_seconds && _jsxs("small", { children: [" ", span(progress.remaining_seconds * 1000), " left"] })] }));
 }
-function Hardware({ of: { vm, source_networks, boot_disk } }) {
+function Hardware({ of: { vm, source_networks, boot_disk }, devices }) {
     if (!vm)
         return null;
+    const order = (vm.boot?.length ? vm.boot : ["disk"]).map((it) => (it === "disk" && boot_disk ? `disk ${boot_disk}` : it));
     const parts = [vm.windows && "Windows", vm.cpus && count(vm.cpus, "CPU"), vm.memory && bytes(vm.memory), count(vm.disks?.length ?? 0, "disk")];
-    return (_jsxs("details", { children: [_jsx("summary", { children: parts.filter(Boolean).join(", ") }), _jsxs("ul", { children: [_jsxs("li", { children: [vm.uefi ? "UEFI" : "BIOS", vm.secure_boot && ", Secure Boot", vm.tpm && ", TPM", boot_disk && `, boots from ${boot_disk}`] }), vm.disks?.map((disk, at) => _jsxs("li", { children: ["Disk ", at + 1, ": ", [disk.size && bytes(disk.size), disk.bus, disk.source].filter(Boolean).join(", ")] }, at)), vm.interfaces?.map((it, at) => _jsxs("li", { children: [source_networks[at], " \u2192 ", [it.network, it.mac, it.model, it.down && "link down"].filter(Boolean).join(", ")] }, at))] })] }));
+    return (_jsxs("details", { children: [_jsx("summary", { children: parts.filter(Boolean).join(", ") }), _jsxs("ul", { children: [_jsxs("li", { children: [vm.uefi ? "UEFI" : "BIOS", vm.secure_boot && ", Secure Boot", vm.tpm && ", TPM", ", boots from ", order.join(", then ")] }), vm.disks?.map((disk, at) => _jsxs("li", { children: ["Disk ", at + 1, ": ", [disk.size && bytes(disk.size), disk.bus, disk.source].filter(Boolean).join(", ")] }, at)), vm.interfaces?.map((it, at) => _jsxs("li", { children: [source_networks[at], " \u2192 ", [it.network, it.mac, it.model, it.down && "link down"].filter(Boolean).join(", ")] }, at)), devices] })] }));
 }
-const Name = ({ of }) => (isHere(of) ? _jsx("a", { href: `/vms/${of.name}`, children: of.name }) : _jsx(_Fragment, { children: of.name }));
-function VmTable({ vms, original = label, name = (it) => _jsx(Name, { of: it }) }) {
+const Name = ({ of }) => (isHere(of) || of.state === "awaits-last-run" ? _jsx("a", { href: `/vms/${of.name}`, children: of.name }) : _jsx(_Fragment, { children: of.name }));
+function VmTable({ vms, original = label, name = (it) => _jsx(Name, { of: it }), devices }) {
     const ms = (it) => it.elapsed_ms ?? it.estimated_ms;
     return (_jsx(Table, { rows: vms, id: (it) => it.key, empty: "", texts: true, columns: [
             { title: "Original", by: label, show: original },
             { title: "Name", by: (it) => it.name, show: name },
             { title: "Result", by: (it) => it.state, show: (it) => _jsx(Result, { of: it }) },
-            { title: "Hardware", by: () => "", show: (it) => _jsx(Hardware, { of: it }), wide: true },
+            { title: "Hardware", by: () => "", show: (it) => _jsx(Hardware, { of: it, devices: devices?.(it) }), wide: true },
             { title: "To read", by: (it) => it.read_bytes, show: (it) => it.read_bytes > 0 && bytes(it.read_bytes), right: true, wide: true },
             { title: "Time", by: (it) => ms(it) ?? 0, show: (it) => ms(it) != null && duration(ms(it)), right: true, wide: true },
         ] }));
@@ -86,28 +88,30 @@ async function startImport(request, vms) {
     draft.value = { task: id, request, isPlan: false, ticks: {} };
     go(`/imports/${id}`);
 }
-/** A finished plan with its choices. A changed name or network needs another check, so that the page shows what is imported. */
+/** A finished plan with its choices. A changed name, network or device needs another check, so that the page shows what is imported. */
 function Choices({ vms }) {
     const { request, ticks } = draft.value;
     const [checked] = useState(request);
     const [isBusy, setBusy] = useState(false);
     const change = (part) => (draft.value = { ...draft.value, request: { ...draft.value.request, ...part } });
     const tick = (them, is) => (draft.value = { ...draft.value, ticks: { ...draft.value.ticks, ...Object.fromEntries(them.map((it) => [it.key, is])) } });
+    const entry = (it, device) => `${it.key}/${device.name}`;
+    const keep = (name, is) => change({ without: [...(request.without ?? []).filter((other) => other !== name), ...(is ? [] : [name])] });
     const send = (act) => () => (setBusy(true), act().catch(showError).finally(() => setBusy(false)));
     const chosen = vms.filter((it) => !isHere(it) && (ticks[it.key] ?? it.state === "ready"));
     const canImport = request === checked && chosen.length > 0;
     const isOff = isBusy || !!readOnlyReason.value;
-    return (_jsxs(_Fragment, { children: [_jsx(Networks, { vms: vms, chosen: request.networks, choose: (networks) => change({ networks }) }), _jsx(Section, { title: "VMs", tools: _jsxs(_Fragment, { children: [_jsx("button", { onClick: () => tick(vms.filter((it) => it.state === "ready"), true), children: "Select all that are ready" }), _jsx("button", { onClick: () => tick(vms, false), children: "Select none" })] }), children: _jsx(VmTable, { vms: vms, original: (it) => _jsxs("label", { title: it.key, children: [_jsx("input", { type: "checkbox", checked: chosen.includes(it), disabled: isHere(it), onChange: (event) => tick([it], event.currentTarget.checked) }), " ", label(it), it.error && it.original_name && _jsxs("small", { children: [" ", it.key] })] }), name: (it) => isHere(it) ? _jsx(Name, { of: it }) : (_jsx("input", { "aria-label": `Name for ${label(it)}`, value: request.names?.[it.key] ?? it.name, spellcheck: false, onInput: (event) => change({ names: { ...request.names, [it.key]: event.currentTarget.value } }) })) }) }), _jsx(Differences, { vms: vms }), _jsxs("div", { class: "selection", children: [request !== checked && _jsx("small", { children: "Check your changes before the import." }), canImport && _jsxs("small", { children: [bytes(sum(chosen, (it) => it.read_bytes)), " to read", chosen.every((it) => it.estimated_ms != null) && `, in about ${duration(sum(chosen, (it) => it.estimated_ms))}`] }), _jsx("button", { class: canImport ? "" : "main", disabled: isOff, onClick: send(() => checkImport(request, ticks)), children: "Check again" }), _jsxs("button", { class: canImport ? "main" : "", disabled: isOff || !canImport, onClick: send(() => startImport(request, chosen)), children: ["Import ", count(chosen.length, "VM")] })] })] }));
+    return (_jsxs(_Fragment, { children: [_jsx(Networks, { vms: vms, chosen: request.networks, choose: (networks) => change({ networks }) }), _jsx(Section, { title: "VMs", tools: _jsxs(_Fragment, { children: [_jsx("button", { onClick: () => tick(vms.filter((it) => it.state === "ready"), true), children: "Select all that are ready" }), _jsx("button", { onClick: () => tick(vms, false), children: "Select none" })] }), children: _jsx(VmTable, { vms: vms, original: (it) => _jsxs("label", { title: it.key, children: [_jsx("input", { type: "checkbox", checked: chosen.includes(it), disabled: isHere(it), onChange: (event) => tick([it], event.currentTarget.checked) }), " ", label(it), it.error && it.original_name && _jsxs("small", { children: [" ", it.key] })] }), name: (it) => isHere(it) ? _jsx(Name, { of: it }) : (_jsx("input", { "aria-label": `Name for ${label(it)}`, value: request.names?.[it.key] ?? it.name, spellcheck: false, onInput: (event) => change({ names: { ...request.names, [it.key]: event.currentTarget.value } }) })), devices: (it) => !isHere(it) && it.devices?.map((device) => (_jsx("li", { children: _jsxs("label", { children: [_jsx("input", { type: "checkbox", name: entry(it, device), checked: !request.without?.includes(entry(it, device)), onChange: (event) => keep(entry(it, device), event.currentTarget.checked) }), " Import ", device.name, " (", device.detail, ")"] }) }, device.name))) }) }), _jsx(Differences, { vms: vms }), _jsxs("div", { class: "selection", children: [request !== checked && _jsx("small", { children: "Check your changes before the import." }), canImport && _jsxs("small", { children: [bytes(sum(chosen, (it) => it.read_bytes)), " to read", chosen.every((it) => it.estimated_ms != null) && `, in about ${duration(sum(chosen, (it) => it.estimated_ms))}`] }), _jsx("button", { class: canImport ? "" : "main", disabled: isOff, onClick: send(() => checkImport(request, ticks)), children: "Check again" }), _jsxs("button", { class: canImport ? "main" : "", disabled: isOff || !canImport, onClick: send(() => startImport(request, chosen)), children: [request.warm ? "Copy" : "Import", " ", count(chosen.length, "VM")] })] })] }));
 }
 function Report({ task }) {
     const { is: report, wrong, isFinal } = useReport(task);
     const own = isFinal && draft.value?.task === task.id ? draft.value : undefined;
     const vms = report?.vms ?? [];
-    const counts = Object.keys(TONES).map((state) => [vms.filter((it) => it.state === state).length, state.replace("-", " ")]);
+    const counts = Object.keys(TONES).map((state) => [vms.filter((it) => it.state === state).length, state.replaceAll("-", " ")]);
     const error = report?.error ? errorText(report.error) : (task.error ?? (isFinal && wrong?.message));
     // The task's error would only repeat the first obstacle.
     const alert = report?.interruption ?? (!vms.some((it) => it.error) && error);
-    return (_jsxs("div", { class: "import", children: [_jsxs("header", { class: "page", children: [_jsx("h1", { children: _jsx(Text, { of: task.description }) }), _jsxs("span", { class: "tools", children: [_jsx(Buttons, { of: "task", it: task }), own && !own.isPlan && _jsx("button", { onClick: () => checkImport(own.request).catch(showError), children: "Back to the selection" }), own?.request.fingerprint && error && _jsx("button", { onClick: () => openLogin(own.request).catch(showError), children: "Log in again\u2026" }), isFinal && report && _jsx("button", { onClick: () => openImport(own?.request), children: own ? "Source and options…" : "New import…" })] })] }), _jsxs("p", { role: "status", children: [vms.length > 0 ? `${counts.filter(([number]) => number).map((pair) => pair.join(" ")).join(", ")}.` : !isFinal && task.state === "running" && "Searching the source…", wrong && !isFinal && (vms.length > 0 || task.state !== "running") && _jsx(Text, { of: ` The report is not up to date: ${wrong.message}. Trying again…` }), own?.isPlan && vms.some((it) => it.preparations.length) && " Before you import, read below the table how to prepare the guests.", vms.some((it) => it.state === "copying") && " The import continues if you close this page.", isFinal && vms.some((it) => it.state === "imported") && " Nothing was started. Keep the originals off when you start the VMs."] }), alert && _jsx("p", { class: "wrong", role: "alert", children: _jsx("span", { children: _jsx(Text, { of: alert }) }) }), _jsx(Advice, { title: "Obstacles", vms: vms, lines: (it) => (it.error ? [errorText(it.error)] : []) }), vms.length > 0 && (own?.isPlan ? _jsx(Choices, { vms: vms }) : _jsxs(_Fragment, { children: [_jsx(Section, { title: "VMs", children: _jsx(VmTable, { vms: vms }) }), _jsx(Differences, { vms: vms })] }))] }));
+    return (_jsxs("div", { class: "import", children: [_jsxs("header", { class: "page", children: [_jsx("h1", { children: _jsx(Text, { of: task.description }) }), _jsxs("span", { class: "tools", children: [_jsx(Buttons, { of: "task", it: task }), own && !own.isPlan && _jsx("button", { onClick: () => checkImport(own.request).catch(showError), children: "Back to the selection" }), own?.request.fingerprint && error && _jsx("button", { onClick: () => openLogin(own.request).catch(showError), children: "Log in again\u2026" }), isFinal && report && _jsx("button", { onClick: () => openImport(own?.request), children: own ? "Source and options…" : "New import…" })] })] }), _jsxs("p", { role: "status", children: [vms.length > 0 ? `${counts.filter(([number]) => number).map((pair) => pair.join(" ")).join(", ")}.` : !isFinal && task.state === "running" && "Searching the source…", wrong && !isFinal && (vms.length > 0 || task.state !== "running") && _jsx(Text, { of: ` The report is not up to date: ${wrong.message}. Trying again…` }), own?.isPlan && vms.some((it) => it.preparations.length) && " Before you import, read below the table how to prepare the guests.", vms.some((it) => it.state === "copying" || it.state === "preparing") && " The import continues if you close this page.", isFinal && vms.some((it) => it.state === "imported") && " Nothing was started. Keep the originals off when you start the VMs.", isFinal && vms.some((it) => it.state === "awaits-last-run") && " Keep the snapshots. To finish, shut the originals down, and import again without “Warm run”."] }), alert && _jsx("p", { class: "wrong", role: "alert", children: _jsx("span", { children: _jsx(Text, { of: alert }) }) }), _jsx(Advice, { title: "Obstacles", vms: vms, lines: (it) => (it.obstacles?.length ? it.obstacles : it.error ? [it.error] : []).map(errorText) }), _jsx(Advice, { title: "Warnings", vms: vms, lines: (it) => it.warnings ?? [] }), vms.length > 0 && (own?.isPlan ? _jsx(Choices, { vms: vms }) : _jsxs(_Fragment, { children: [_jsx(Section, { title: "VMs", children: _jsx(VmTable, { vms: vms }) }), _jsx(Differences, { vms: vms })] }))] }));
 }
 export function ImportPage({ id }) {
     const task = one("task", id);
