@@ -325,7 +325,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         }
         E::ImportUnfinished { .. } => (
             Conflict,
-            "shut the original down, and repeat its `holdfast vm import` without --warm; that command also takes settings",
+            "shut the original down, and repeat its `holdfast vm import`, but not as a warm run; that command also takes settings",
         ),
         E::VmUnfinished { .. } | E::ImageUnfinished { .. } => {
             (Conflict, "`holdfast task ls` shows the progress")

@@ -338,6 +338,25 @@ fn a_segment_is_given_up_only_if_no_copy_may_be_left_and_the_format_is_confirmed
     assert!(matches!(salvage(&mut without_disks), Err(CommandError::NoDiskForLostSegments { .. })));
 }
 
+#[test]
+fn a_salvage_makes_an_unfinished_import_copy_the_volume_again() {
+    let mut map = cluster(2, 2, 1);
+    drop_copy(&mut map, 0);
+    lose_the_survivor(&mut map, CopyCondition::Stale, 1);
+
+    let checkpoints = [(DEMO, Checkpoint { layers: vec![7], position: 5 })].into();
+    let import = UnfinishedImport { is_paused: true, checkpoints, ..UnfinishedImport::default() };
+    let disks = vec![VmDisk { volume: DEMO, ..VmDisk::default() }.into()];
+    let spec = VmSpec { disks, ..VmSpec::default() }.into();
+    map.vms.insert(
+        VmId(1),
+        Vm { id: VmId(1), spec, unfinished_import: Some(import.into()), ..Vm::default() }.into(),
+    );
+
+    salvage(&mut map).expect("a stale copy is left");
+    assert_eq!(map.checkpoint(DEMO), Checkpoint::default());
+}
+
 /// Host 1 has the segment's in-sync copy, and host 2 a stale one. In each case an operator has given up only one host, so
 /// the other copy may return. The last field of a case lists the stale copies that are awaited.
 #[test]

@@ -43,6 +43,12 @@ use tokio::process::Child;
 /// The extension of the temporary file of a task or an upload.
 const TEMPORARY: &str = "part";
 
+/// Returns a digest that is the same on all hosts.
+pub fn digest(value: &impl serde::Serialize) -> u64 {
+    let hash = holdfast_net::pin::sha256(&serde_json::to_vec(value).unwrap_or_default());
+    u64::from_le_bytes(std::array::from_fn(|i| hash[i]))
+}
+
 fn last_line(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no error message").to_owned()

@@ -18,6 +18,7 @@ mod source;
 mod spread;
 mod ssh;
 
+pub use crate::images::digest;
 pub use gzip::gunzip;
 pub use hints::with_import_hint;
 pub use prepared::{Described, Prepared};
@@ -64,12 +65,6 @@ impl Reports {
     pub(crate) fn get(&self, request: u128) -> Option<ImportReport> {
         self.0.lock().iter().find(|(id, _)| *id == request).map(|(_, report)| report.lock().clone())
     }
-}
-
-/// Returns a digest that is the same on all hosts.
-pub fn digest(value: &impl serde::Serialize) -> u64 {
-    let hash = holdfast_net::pin::sha256(&serde_json::to_vec(value).unwrap_or_default());
-    u64::from_le_bytes(std::array::from_fn(|i| hash[i]))
 }
 
 fn invalid(what: impl Into<String>) -> ApiError {

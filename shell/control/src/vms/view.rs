@@ -197,8 +197,9 @@ fn state(
 ) -> (VmState, Option<String>) {
     if vm.paused_import().is_some() {
         let copied = holdfast_types::Size(map.imported_bytes(vm).unwrap_or_default());
-        let reason =
-            format!("its import has copied {copied}; `holdfast vm import` without --warm copies the rest");
+        let reason = format!(
+            "its import has copied {copied}; repeat `holdfast vm import` for the rest, but not as a warm run"
+        );
         return (VmState::Unfinished, Some(reason));
     }
     if let Some(task) = vm.creation_task {

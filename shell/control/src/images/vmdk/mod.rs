@@ -84,7 +84,7 @@ struct Layer {
 impl Layer {
     fn new(cid: u32, extents: Vec<Extent>) -> Self {
         let files = Vec::from_iter(extents.iter().map(|extent| (extent.range.end, extent.file())));
-        Self { digest: crate::imports::digest(&(cid, files)), extents, survey: OnceCell::new() }
+        Self { digest: super::digest(&(cid, files)), extents, survey: OnceCell::new() }
     }
 }
 
