@@ -57,10 +57,11 @@ impl Status {
     }
 }
 
-fn rebuild_line(rebuild: cluster::Rebuild) -> String {
+fn rebuild_line(rebuild: cluster::Rebuild, lacks_domain: bool) -> String {
     let outlook = match (rebuild.remaining_seconds, rebuild.stalled_seconds) {
         (Some(seconds), _) => summary::time_left(seconds),
         (_, Some(seconds)) => format!("no copy was finished for {}", summary::span_text(seconds)),
+        _ if rebuild.waiting && lacks_domain => "waiting for a failure domain".to_owned(),
         _ if rebuild.waiting => "waiting for a host or a disk".to_owned(),
         _ => "no estimate yet".to_owned(),
     };
@@ -78,7 +79,8 @@ fn text(status: &cluster::Status, summary: &str) -> String {
     };
 
     let segments = whole.segments;
-    let rebuild = whole.rebuild.map(rebuild_line).unwrap_or_default();
+    let lacks_domain = whole.problems.iter().any(|problem| problem.code == holdfast_alarm::Code::DomainDown);
+    let rebuild = whole.rebuild.map(|rebuild| rebuild_line(rebuild, lacks_domain)).unwrap_or_default();
     let domains = whole.domains.as_ref().map(crate::domain::promise_text).unwrap_or_default();
     let mut text = format!(
         "cluster   {} ({})\nhealth    {}\ncontrol   {leader}\nsegments  {}: {} healthy, {} degraded, {} resyncing, {} stalled\n{rebuild}{domains}{summary}\n",

@@ -48,7 +48,10 @@ fn outage(facts: &HealthFacts<'_>, name: &str, hosts: &[&Host], found: &mut [Pro
 
     // A host that reaches no leader may itself be cut off, and must not advise to give up the others.
     let is_cut_off = facts.isolation.is_some();
-    let is_whole = down.len() == hosts.len() && down.len() > 1 && !is_cut_off;
+    // The own advice of any other host says all: it has no copies to rebuild, or it waits for a rejoin.
+    let holds_up_rebuild =
+        |host: &Host| !host.is_tie_breaker && !map.is_lost(host.id) && !map.is_locked_out(host.id);
+    let is_whole = down.len() == hosts.len() && hosts.iter().copied().any(holds_up_rebuild) && !is_cut_off;
     let names = name_some(down.iter().map(|host| &host.name), MAX_NAMED_HOSTS);
     if !is_whole {
         let summary = format!("failure domain {name} was down, and still lacks {names}");
@@ -67,7 +70,8 @@ fn outage(facts: &HealthFacts<'_>, name: &str, hosts: &[&Host], found: &mut [Pro
             problem.advice.clone_from(&advice);
         }
     }
-    let summary = format!("failure domain {name} is down: {names} do not answer");
+    let verb = if down.len() == 1 { "does" } else { "do" };
+    let summary = format!("failure domain {name} is down: {names} {verb} not answer");
     Some(Problem::new(Code::DomainDown, subject, summary).advice(advice).affecting(down.len()))
 }
 
@@ -130,11 +134,15 @@ mod tests {
             (&[(1, 0..300), (2, 8..9000)], &["Raised domain a"]),
             (&[(1, 0..15), (2, 0..15)], &[]),
             (&[(1, 0..300)], &["Raised host 1", "Ended host 1"]),
-            (&[(5, 0..300)], &["Raised host 5", "Ended host 5"]),
+            (&[(5, 0..300)], &["Raised domain c", "Ended domain c"]),
             (&[(1, 0..9000), (2, 0..9000), (3, 0..9000)], &["Raised domain a, host 3"]),
         ] {
             assert_eq!(messages(rooms(), outages), expected, "{outages:?}");
         }
+
+        let mut with_tie_breaker = rooms();
+        with_tie_breaker.hosts.get_mut(&HostId(5)).unwrap().is_tie_breaker = true;
+        assert_eq!(messages(with_tie_breaker, &[(5, 0..300)]), ["Raised host 5", "Ended host 5"]);
 
         let unspread = ClusterMap { spreads_over_domains: false, ..rooms() };
         assert_eq!(messages(unspread, &[(1, 0..9000), (2, 0..9000)]), ["Raised host 1, host 2"]);
@@ -163,5 +171,14 @@ mod tests {
         let isolation = Some(Isolation::Unanswered { heard: 3, of: 5 });
         let losing = problems(&HealthFacts { isolation, ..HealthFacts::from_map(&map, HostId(4)) });
         assert_eq!(losing.iter().filter(|it| it.advice == CUT_OFF_ADVICE).count(), 2);
+    }
+
+    #[test]
+    fn the_only_host_of_a_domain_gets_the_advice_for_the_domain() {
+        let mut map = rooms();
+        map.hosts.get_mut(&HostId(5)).unwrap().state = HostState::Down;
+        let found = problems(&HealthFacts::from_map(&map, HostId(4)));
+        assert_eq!(found[0].summary, "failure domain c is down: n5 does not answer");
+        assert!(found.iter().all(|it| it.advice.contains("`holdfast domain lost c`")), "{found:?}");
     }
 }

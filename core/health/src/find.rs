@@ -262,11 +262,14 @@ fn host(map: &ClusterMap, host: &holdfast_cluster::Host) -> Option<Problem> {
              with `holdfast host rm {}` and join a new one",
             host.name
         );
-    } else if code == Code::HostDown && map.volume_needing_host(host.id).is_some() {
-        problem.advice =
-            "check its power, daemon and network, and bring the host back; only if it is permanently \
-            lost, add a replacement host, because no other host can take its copies"
-                .into();
+    } else if code == Code::HostDown
+        && let Some(volume) = map.volume_needing_host(host.id)
+    {
+        problem.advice = format!(
+            "check its power, daemon and network, and bring the host back; only if it is permanently lost, add a \
+             replacement host, which volumes such as {} need for their copies",
+            volume.name
+        );
     }
 
     if map.is_locked_out(host.id) && !map.is_lost(host.id) {

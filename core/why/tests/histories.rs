@@ -482,6 +482,12 @@ fn a_lost_domain_is_named_first_and_the_link_is_blamed_only_if_the_tie_breaker_h
             .fold(two_rooms(), |it, path| it.alarm_about(Code::PathBroken, path.clone(), 100, Some(300)))
     };
 
+    let alone = |failed: u16| {
+        let mut history = two_rooms().unheard(failed, &[1, 2, 3], 100, None).silent(failed.into());
+        history.0.hosts[usize::from(failed) - 1].domain = Some("c".into());
+        history
+    };
+
     let down = "Failure domain b (kvm3, kvm4) has been unreachable since 01:44.";
     let over = "Failure domain b (kvm3, kvm4) was unreachable from 01:44 until 05:00.";
     for (history, words) in [
@@ -495,6 +501,8 @@ fn a_lost_domain_is_named_first_and_the_link_is_blamed_only_if_the_tie_breaker_h
         ),
         (relayed(&paths), "The link between the failure domains a and b was broken"),
         (relayed(&paths[..3]), "Alarm from"),
+        (alone(4), "Failure domain c (kvm4) has been unreachable since 01:40."),
+        (alone(5), "Host kvm5"),
         (two_rooms().unheard(3, &[1, 2, 4, 5], 100, None).silent(3), "Host kvm3"),
     ] {
         let headline = history.says(cluster(), None, words).headline;

@@ -39,12 +39,12 @@ pub(super) fn introduce(
     }
 }
 
-/// Describes the domain of a host that is down. The account of the host says enough about a domain without other hosts.
+/// Describes the domain of a host that is down. The account of a tie-breaker says enough about its site.
 fn silent_domain(facts: &AccountFacts, outages: &[Outage], fault: &Fault) -> Option<String> {
     let failed = *fault.hosts.first().filter(|_| fault.code == Code::HostDown)?;
     let domain = &facts.host(failed)?.domain;
-    let has_neighbour = facts.hosts.iter().any(|host| host.host != failed && host.domain == *domain);
-    describe_outage(facts, outages, failed, fault.since_ms..fault.end_ms()).filter(|_| has_neighbour)
+    let has_data = facts.hosts.iter().any(|host| !host.is_tie_breaker && host.domain == *domain);
+    describe_outage(facts, outages, failed, fault.since_ms..fault.end_ms()).filter(|_| has_data)
 }
 
 /// Describes the time in which all hosts of the `failed` host's domain were away together, if it began `during` that time.
