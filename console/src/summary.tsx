@@ -76,7 +76,7 @@ const cause = ({ host_failed, host_name }: Restarts) => (host_failed ? `${host_n
 export const Restarted = ({ of = [] }: { of?: Restarts[] }) =>
   of.length > 0 && (
     <Section title="VMs that restarted">
-      <Table rows={of} id={cause} empty="" texts
+      <Table rows={of} id={(group) => `${cause(group)} ${group.at_ms}`} empty="" texts
         columns={[
           { title: "Cause", by: cause },
           {

@@ -139,9 +139,10 @@ impl Disk {
             Disk::Lost { disk, accept_loss, dry_run } => {
                 let done = context.dry_run(dry_run).send(&LOSE_DISK, &disk, &DeclareLost { accept_loss })?;
                 let what = if dry_run {
-                    "would be marked as lost. Nothing was changed"
+                    let losses: String = done.losses.iter().map(|loss| format!("{loss} ")).collect();
+                    format!("would be marked as lost. {losses}Nothing was changed")
                 } else {
-                    "is marked as lost"
+                    "is marked as lost".into()
                 };
                 output::done(context.json(), &done, &format!("Disk {disk} {what}."))
             }

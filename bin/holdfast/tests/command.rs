@@ -428,6 +428,7 @@ fn removal_commands_pass_their_arguments_to_the_api() {
         "POST /v1/hosts/beta/lost",
         "POST /v1/hosts/beta/lost?dry_run=true",
         "POST /v1/hosts/beta/lost",
+        "POST /v1/disks/3fa2/lost?dry_run=true",
         "POST /v1/disks/3fa2/lost",
         "POST /v1/volumes/demo/salvage?dry_run=true",
         "POST /v1/volumes/demo/salvage",

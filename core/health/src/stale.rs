@@ -5,7 +5,8 @@ use crate::segments::name_list;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, Problem, Subject};
-use holdfast_cluster::{ClusterMap, Format, Mixing, StaleVolume, Volume, losses};
+use holdfast_cluster::{ClusterMap, Format, Mixing, StaleVolume, Volume, losses, segments_to_salvage};
+use holdfast_types::text::name_some;
 use holdfast_types::{HostId, Size, SnapshotId, SnapshotNumber, VolumeId};
 
 type StaleVolumes = BTreeMap<VolumeId, StaleVolume>;
@@ -143,6 +144,50 @@ fn snapshot_losses(map: &ClusterMap, stale: &StaleVolumes) -> Vec<String> {
         losses.push(format!("The inherited blocks of {} may change.", name_list("clone", names.collect())));
     }
     losses
+}
+
+/// The names of the volumes whose data an operator gives up by declaring disks lost.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EndangeredVolumes {
+    /// The volumes in which a segment loses its last current, undamaged copy.
+    gone: BTreeSet<String>,
+    /// The other volumes, whose remaining copies may lack the latest writes.
+    in_doubt: BTreeSet<String>,
+}
+
+impl EndangeredVolumes {
+    /// Compares the maps before and after the declaration. Earlier losses do not count.
+    pub fn between(before: &ClusterMap, after: &ClusterMap) -> Self {
+        let mut found = Self::default();
+        let damaged_before = segments_to_salvage(before);
+        let damaged =
+            segments_to_salvage(after).into_iter().filter(|(id, count)| damaged_before.get(id) < Some(count));
+        found.gone.extend(damaged.filter_map(|(id, _)| Some(after.volumes.get(&id)?.name.clone())));
+
+        let earlier = BTreeMap::from_iter(losses(before).into_iter().map(|loss| (loss.volume.clone(), loss)));
+        for loss in losses(after).into_iter().filter(|loss| earlier.get(&loss.volume) != Some(loss)) {
+            if loss.gone > earlier.get(&loss.volume).map_or(0, |old| old.gone) {
+                found.gone.insert(loss.volume);
+            } else if !found.gone.contains(&loss.volume) {
+                found.in_doubt.insert(loss.volume);
+            }
+        }
+        found
+    }
+
+    pub fn names(&self) -> Vec<String> {
+        self.gone.union(&self.in_doubt).cloned().collect()
+    }
+
+    /// Returns sentences that name every volume, because the operator must know what to restore.
+    pub fn sentences(&self) -> Vec<String> {
+        let kinds = [
+            (&self.gone, "These volumes lose data that has no other current copy"),
+            (&self.in_doubt, "These volumes may lose their latest writes"),
+        ];
+        let present = kinds.into_iter().filter(|(names, _)| !names.is_empty());
+        present.map(|(names, what)| format!("{what}: {}.", name_some(names, names.len()))).collect()
+    }
 }
 
 /// Returns sentences on the lost disks whose copies a salvage of these volumes gives up.
@@ -311,6 +356,23 @@ mod tests {
                 must(&mut map, Command::Disk(DiskCommand::Lost { disk, accept_loss: true }));
             }
             assert_eq!(lost_disk_losses(&map, &BTreeSet::from([salvaged])), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn giving_up_a_disk_names_only_the_volumes_that_lose_something_by_it() {
+        let in_doubt = "These volumes may lose their latest writes: demo.";
+        let gone = "These volumes lose data that has no other current copy: demo.";
+        let mut map = cluster(Format::V0_2);
+        for (disk, expected) in [(1, ""), (2, in_doubt), (3, gone), (3, "")] {
+            let disk = DiskId(disk);
+            if !map.disks[&disk].is_lost() {
+                must(&mut map, Command::Disk(DiskCommand::Failed { disk, incarnation: DiskIncarnation(1) }));
+            }
+
+            let before = map.clone();
+            must(&mut map, Command::Disk(DiskCommand::Lost { disk, accept_loss: true }));
+            assert_eq!(EndangeredVolumes::between(&before, &map).sentences().concat(), expected, "{disk}");
         }
     }
 }

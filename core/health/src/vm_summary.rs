@@ -1,9 +1,13 @@
 //! Judges a VM for lists and for the overview: how well backups protect it, and whether a failure restarted it.
 
-use holdfast_cluster::{ClusterMap, Moment, Subject, UnixSeconds, UnplannedBoot, Vm};
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use holdfast_cluster::{BootCause, ClusterMap, Moment, Subject, UnixSeconds, UnplannedBoot, Vm};
 
 /// Time for which the overview names a restarted VM. It spans a weekend.
 const RECENT_SECONDS: u64 = 3 * 24 * 3600;
+/// Longest pause between two restarts that count as following the same failure.
+const SAME_FAILURE_SECONDS: u64 = 30;
 
 /// The state of a VM's backups in all targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +34,7 @@ pub fn last_backup(map: &ClusterMap, vm: &Vm) -> Option<UnixSeconds> {
 /// Returns the worst state among the VM's policies.
 pub fn protection(map: &ClusterMap, vm: &Vm, now: Moment) -> Protection {
     let subject = Subject::Vm(vm.id);
-    let plans = alloc::vec::Vec::from_iter(map.backup_plans(subject));
+    let plans = Vec::from_iter(map.backup_plans(subject));
     let has_failed = plans.iter().any(|plan| {
         let error = plan.state.and_then(|state| state.attempt.as_ref()?.error.as_ref());
         error.is_some() || map.backup_damage(plan.target).is_some()
@@ -55,12 +59,39 @@ pub fn recent_restart(vm: &Vm, now: UnixSeconds) -> Option<UnplannedBoot> {
     vm.current_unplanned_boot().filter(|boot| boot.at.0.abs_diff(now.0) < RECENT_SECONDS)
 }
 
+/// The VMs that one failure has restarted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestartGroup<T> {
+    /// The latest of the restarts.
+    pub last: UnplannedBoot,
+    pub vms: Vec<T>,
+}
+
+/// Groups restarts by the failure that they followed. The latest group comes first.
+pub fn group_restarts<T: Ord + Copy>(
+    restarts: impl Iterator<Item = (T, UnplannedBoot)>,
+) -> Vec<RestartGroup<T>> {
+    let origin = |boot: &UnplannedBoot| (boot.from, boot.cause == BootCause::HostFailure);
+    let mut restarts = Vec::from_iter(restarts);
+    restarts.sort_by_key(|(_, boot)| (origin(boot), Reverse(boot.at)));
+
+    let runs = restarts.chunk_by(|(_, later), (_, earlier)| {
+        origin(later) == origin(earlier) && later.at.0.abs_diff(earlier.at.0) <= SAME_FAILURE_SECONDS
+    });
+    let mut groups = Vec::from_iter(runs.map(|run| {
+        let mut vms = Vec::from_iter(run.iter().map(|(vm, _)| *vm));
+        vms.sort_unstable();
+        RestartGroup { last: run[0].1, vms }
+    }));
+    groups.sort_by_key(|group| Reverse(group.last.at));
+    groups
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use holdfast_cluster::{
-        Attempt, BackupPolicy, BackupState, BootCause, StoredBackup, VmDisk, VmExit, VmExitKind, VmRun,
-        VmSpec,
+        Attempt, BackupPolicy, BackupState, StoredBackup, VmDisk, VmExit, VmExitKind, VmRun, VmSpec,
     };
     use holdfast_types::HostId;
 
@@ -106,5 +137,25 @@ mod tests {
         assert_eq!(restart(VmExitKind::Lost, None, 60), Some((1, true)));
         assert_eq!(restart(VmExitKind::Panicked, Some(HostId(2)), 60), Some((2, true)));
         assert_eq!(restart(VmExitKind::Lost, Some(HostId(2)), RECENT_SECONDS), None);
+    }
+
+    #[test]
+    fn a_later_failure_of_the_same_host_does_not_date_earlier_restarts_anew() {
+        use BootCause::{CrashLoop, HostFailure};
+        for (restarts, expected) in [
+            (&[(3, HostFailure, 100), (3, HostFailure, 160)][..], "160: [1], 100: [0]"),
+            (&[(3, HostFailure, 100), (3, HostFailure, 140), (3, HostFailure, 120)], "140: [0, 1, 2]"),
+            (&[(3, HostFailure, 100), (2, HostFailure, 101), (3, HostFailure, 102)], "102: [0, 2], 101: [1]"),
+            (&[(3, CrashLoop, 100), (3, HostFailure, 101)], "101: [1], 100: [0]"),
+        ] {
+            let boots = restarts.iter().map(|&(host, cause, at)| UnplannedBoot {
+                at: UnixSeconds(at),
+                from: HostId(host),
+                cause,
+            });
+            let groups = group_restarts(boots.enumerate());
+            let shown = groups.iter().map(|group| alloc::format!("{}: {:?}", group.last.at.0, group.vms));
+            assert_eq!(Vec::from_iter(shown).join(", "), expected);
+        }
     }
 }

@@ -140,7 +140,7 @@ pub const DISK: Endpoint<String, Empty, Empty, Disk> =
 pub const ADD_DISK: Endpoint<(), Empty, AddDisk, Disk> =
     Endpoint::post("/v1/disks", Role::Admin, "Add a disk to the host that receives the request")
         .dangerous(&[Danger::irreversible("All data on the disk is destroyed.").when("wipe")]);
-pub const LOSE_DISK: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::post(
+pub const LOSE_DISK: Endpoint<String, Empty, DeclareLost, crate::hosts::DeclaredLost> = Endpoint::post(
     "/v1/disks/{disk}/lost",
     Role::Admin,
     "Declare a disk that is out of service permanently lost",
@@ -149,6 +149,7 @@ pub const LOSE_DISK: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::pos
 .dangerous(&[
     Danger::irreversible("All copies on the disk are given up, and do not return by themselves."),
     Danger::irreversible("Acknowledged writes that have no other copy are lost.").when("accept_loss"),
+    Danger::LOSSES,
 ]);
 pub const EVACUATE_DISK: Endpoint<String, Empty, SetEvacuation, Disk> = Endpoint::put(
     "/v1/disks/{disk}/evacuation",

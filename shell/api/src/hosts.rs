@@ -157,10 +157,11 @@ pub struct DeclareLost {
     pub accept_loss: bool,
 }
 
-/// The result of declaring a host lost.
+/// The result of declaring a disk, a host or a failure domain lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeclaredLost {
-    /// Sentences on the copies that no other host can rebuild, and on the writes that no other host has.
+    /// Sentences on the volumes that lose data, and on the copies that no other host can rebuild.
+    #[serde(default)]
     pub losses: Vec<String>,
 }
 

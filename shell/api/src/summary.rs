@@ -81,7 +81,7 @@ pub struct ProtectionCount {
     pub vms: usize,
 }
 
-/// The virtual machines that restarted after failures of one kind on one host.
+/// The virtual machines that restarted one after another, after the same kind of failure on the same host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Restarts {
     /// Name of the host on which they ran before.

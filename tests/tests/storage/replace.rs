@@ -429,6 +429,9 @@ fn the_last_of_three_hosts_continues_after_the_operator_declares_two_lost() {
     cluster.cli(asked, &["host", "lost", "--yes", &first]);
     let said = cluster.refused(asked, &["host", "lost", "--yes", &second]);
     assert!(said.contains("may have no other copy") && said.contains("--accept-loss"), "{said}");
+    assert!(said.contains("(volume demo)"), "{said}");
+    let said = cluster.run(asked, &format!("host lost {second} --accept-loss --dry-run"));
+    assert!(said.contains("may lose their latest writes: demo."), "{said}");
     let said = cluster.refused(asked, &["volume", "salvage", VOLUME, "--yes"]);
     assert!(said.contains("volume 'demo' has nothing to salvage"), "{said}");
     cluster.cli(asked, &["host", "lost", "--yes", &second, "--accept-loss"]);
@@ -488,6 +491,9 @@ fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served
     cluster.cli(1, &["disk", "lost", "--yes", &id(&cluster, 2)]);
     let said = cluster.refused(1, &["disk", "lost", "--yes", &id(&cluster, 3)]);
     assert!(said.contains("may have no other copy") && said.contains("--accept-loss"), "{said}");
+    assert!(said.contains("(volume demo)"), "{said}");
+    let said = cluster.run(1, &format!("disk lost {} --accept-loss --dry-run", id(&cluster, 3)));
+    assert!(said.contains("may lose their latest writes: demo."), "{said}");
     cluster.cli(1, &["disk", "lost", "--yes", &id(&cluster, 3), "--accept-loss"]);
     assert_eq!(
         cluster.json(1, &["pool", "ls"])[0]["size"],

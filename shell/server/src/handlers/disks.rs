@@ -6,11 +6,12 @@ use futures::FutureExt;
 use holdfast_api::disks::{
     ADD_DISK, AddDisk, DISK, DISKS, Disk, EVACUATE_DISK, LOSE_DISK, REMOVE_DISK, SetEvacuation,
 };
-use holdfast_api::hosts::DeclareLost;
+use holdfast_api::hosts::{DeclareLost, DeclaredLost};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, DEFAULT_POOL, DiskCommand, DiskState, Format, ObjectType,
+    SingleCommand,
 };
 use holdfast_control::Shared;
 use holdfast_control::config::LocalDisk;
@@ -211,11 +212,12 @@ impl Context {
     }
 
     /// Declares an out-of-service disk permanently lost. `disk` is resolved as in [`Disks::disk`].
-    async fn lose_disk(self, disk: String, request: DeclareLost) -> Result<(), ApiError> {
+    async fn lose_disk(self, disk: String, request: DeclareLost) -> Result<DeclaredLost, ApiError> {
         let holdfast_cluster::Disk { id: disk, host, path, .. } = self.find_disk(&disk)?;
-        self.propose(Command::Disk(DiskCommand::Lost { disk, accept_loss: request.accept_loss })).await?;
+        let lose = |accept_loss| vec![SingleCommand::Disk(DiskCommand::Lost { disk, accept_loss })];
+        let losses = self.declare_lost(&*self.newest_map().await, lose, request.accept_loss).await?;
         self.audit(ClusterAction::DiskLost { disk, path, host, accept_loss: request.accept_loss });
-        Ok(())
+        Ok(DeclaredLost { losses })
     }
 
     /// Starts or cancels an evacuation. `disk` is resolved as in [`Disks::disk`].

@@ -117,12 +117,14 @@ impl Context {
     ) -> Result<DeclaredLost, ApiError> {
         let before = self.newest_map().await;
         let hosts = hosts_in(&before, &name)?;
-        let lose = |host: &HostId| SingleCommand::Host(HostCommand::Lost { host: *host, accept_loss });
-        self.propose_atomically(hosts.iter().map(lose).collect()).await?;
+        let lose = |accept_loss| {
+            hosts.iter().map(|&host| SingleCommand::Host(HostCommand::Lost { host, accept_loss })).collect()
+        };
+        let mut losses = self.declare_lost(&before, lose, accept_loss).await?;
         hosts.iter().for_each(|host| self.audit(ClusterAction::HostLost { host: *host, accept_loss }));
 
         let after = self.newest_map().await;
-        let mut losses = losses_with(&before, &after, &hosts);
+        losses.extend(losses_with(&before, &after, &hosts));
         if after.spreads_over_domains {
             losses.extend(SpreadPlan::of(&after).unspreadable_sentence(&after));
         }

@@ -10,19 +10,24 @@ use holdfast_api::hosts::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::losses::Removed;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, HostCommand, ObjectType};
+use holdfast_cluster::{ClusterMap, Command, HostCommand, ObjectType, SingleCommand};
 use holdfast_control::disks::encryption;
 use holdfast_control::membership::members::Stop;
 use holdfast_control::observe::load;
 use holdfast_control::observe::report::ask_for_reports;
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::promise::warnings_for_change;
+use holdfast_director::vm_requests::map_after;
 use holdfast_events::ClusterAction;
+use holdfast_health::EndangeredVolumes;
 use holdfast_types::HostId;
+use holdfast_types::text::name_some;
 use std::time::Duration;
 
 /// Maximum time to wait for a removed host to leave the Raft group.
 const VOTER_REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of volumes that a refusal names.
+const MAX_NAMED_VOLUMES: usize = 10;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
@@ -37,7 +42,19 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&REMOVE_HOST, |ask| ask.host.remove_host(ask.path))
 }
 
-/// Describes what the loss of `hosts` costs. Only the disks that work in `after` can take their copies.
+/// Adds the names of the volumes to a refusal to give up their data. Returns any other error as it is.
+fn naming_volumes(mut error: ApiError, endangered: &EndangeredVolumes) -> ApiError {
+    let names = endangered.names();
+    if &*error.code == "would-lose" && !names.is_empty() {
+        let noun = if names.len() == 1 { "volume" } else { "volumes" };
+        let rest =
+            if names.len() > MAX_NAMED_VOLUMES { "; a dry run with `accept_loss` lists all" } else { "" };
+        error.message += &format!(" ({noun} {}{rest})", name_some(&names, MAX_NAMED_VOLUMES));
+    }
+    error
+}
+
+/// Describes what else the loss of `hosts` costs. Only the disks that work in `after` can take their copies.
 pub(super) fn losses_with(before: &ClusterMap, after: &ClusterMap, hosts: &[HostId]) -> Vec<String> {
     let mut stale = before.stale_volumes();
     stale.retain(|_, volume| hosts.iter().any(|host| volume.current_hosts.contains(host)));
@@ -186,9 +203,30 @@ impl Context {
         let host = self.find_host(&host)?;
         let accept_loss = request.accept_loss;
         let map = self.newest_map().await;
-        self.propose(Command::Host(HostCommand::Lost { host, accept_loss })).await?;
-        self.audit(ClusterAction::HostLost { host, accept_loss: request.accept_loss });
-        Ok(DeclaredLost { losses: losses_with(&map, &map, &[host]) })
+        let lose = |accept_loss| vec![SingleCommand::Host(HostCommand::Lost { host, accept_loss })];
+        let mut losses = self.declare_lost(&map, lose, accept_loss).await?;
+        self.audit(ClusterAction::HostLost { host, accept_loss });
+
+        losses.extend(losses_with(&map, &map, &[host]));
+        Ok(DeclaredLost { losses })
+    }
+
+    /// Proposes the commands that `lose` returns for `accept_loss`. Returns sentences on the volumes whose data they give
+    /// up. A refusal names these volumes too.
+    pub(super) async fn declare_lost(
+        &self,
+        before: &ClusterMap,
+        lose: impl Fn(bool) -> Vec<SingleCommand>,
+        accept_loss: bool,
+    ) -> Result<Vec<String>, ApiError> {
+        let with_losses_accepted = true;
+        let after = map_after(before, &lose(with_losses_accepted));
+        let endangered = after.map(|after| EndangeredVolumes::between(before, &after)).unwrap_or_default();
+
+        self.propose_atomically(lose(accept_loss))
+            .await
+            .map_err(|error| naming_volumes(error, &endangered))?;
+        Ok(endangered.sentences())
     }
 
     /// Permanently removes an unreachable host that holds no copies, including its disks and its control

@@ -11,7 +11,6 @@ use holdfast_cluster::{ClusterMap, Moment, Subject, UnixSeconds, Vm};
 use holdfast_control::observe::load;
 use holdfast_control::{unix_seconds, view};
 use holdfast_health as health;
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -84,20 +83,14 @@ fn protection(map: &ClusterMap, vm: &Vm, now: Moment) -> Protection {
 }
 
 fn restarts(map: &ClusterMap, now: UnixSeconds) -> Vec<Restarts> {
-    let mut groups = BTreeMap::new();
-    for (vm, restart) in map.real_vms().filter_map(|vm| Some((vm, health::recent_restart(vm, now)?))) {
-        let host_failed = restart.cause == holdfast_cluster::BootCause::HostFailure;
-        let group = groups.entry((restart.from, host_failed)).or_insert_with(|| Restarts {
-            host_name: map.host_name(restart.from),
-            host_failed,
-            ..Restarts::default()
-        });
-        group.at_ms = group.at_ms.max(restart.at.as_millis());
-        group.vms.push(vm.name.clone());
-    }
-    let mut groups = Vec::from_iter(groups.into_values());
-    groups.sort_by_key(|group| Reverse(group.at_ms));
-    groups
+    let restarts = map.real_vms().filter_map(|vm| Some((vm.id, health::recent_restart(vm, now)?)));
+    let show = |health::RestartGroup { last, vms }| Restarts {
+        host_name: map.host_name(last.from),
+        host_failed: last.cause == holdfast_cluster::BootCause::HostFailure,
+        at_ms: last.at.as_millis(),
+        vms: vms.iter().map(|vm| map.vms[vm].name.clone()).collect(),
+    };
+    health::group_restarts(restarts).into_iter().map(show).collect()
 }
 
 #[cfg(test)]
