@@ -37,7 +37,7 @@ export function Figures({ of }) {
 const NAMED = 12;
 const links = (names) => _jsx("span", { class: "copies", children: names.map((name) => _jsx("a", { href: `/vms/${name}`, children: name }, name)) });
 const cause = ({ host_failed, host_name }) => (host_failed ? `${host_name} failed` : `crash on ${host_name}`);
-export const Restarted = ({ of = [] }) => of.length > 0 && (_jsx(Section, { title: "VMs that restarted", children: _jsx(Table, { rows: of, id: cause, empty: "", texts: true, columns: [
+export const Restarted = ({ of = [] }) => of.length > 0 && (_jsx(Section, { title: "VMs that restarted", children: _jsx(Table, { rows: of, id: (group) => `${cause(group)} ${group.at_ms}`, empty: "", texts: true, columns: [
             { title: "Cause", by: cause },
             {
                 title: "VMs", by: ({ vms }) => vms.length, grow: true,

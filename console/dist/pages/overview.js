@@ -37,6 +37,8 @@ function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting })
         return left < 60 ? "less than a minute left" : `about ${span(left * 1000)} left`;
     if (stalled)
         return `no copy was finished for ${span(stalled * 1000)}`;
+    if (waiting && cluster.value?.problems.some(({ code }) => code === "domain-down"))
+        return "waiting for a failure domain";
     return waiting ? "waiting for a host or a disk" : "no estimate yet";
 }
 export function Overview() {

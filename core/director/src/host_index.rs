@@ -327,7 +327,8 @@ impl<'a> HostIndex<'a> {
             |host: &HostLoad| host.free_mib() >= memory_mib && self.obstacle_to_start(vm, host).is_none();
         let in_maintenance =
             self.map.in_maintenance().find(|id| self.is_up(*id) && self.host(*id).is_some_and(fits));
-        PendingReason::NoHost { memory_mib, requirement, lacks, in_maintenance }
+        let is_any_up = self.all().any(|host| self.is_up(host.host));
+        PendingReason::NoHost { memory_mib, requirement, lacks, in_maintenance, is_any_up }
     }
 
     /// Returns the first reason, other than memory, why the VM cannot start on the host.

@@ -5,11 +5,15 @@
 
 use crate::HostIndex;
 use crate::ha::{FailureUnit, needed_volumes, stranded_vms};
+use crate::migration::evacuation;
 use crate::outage::responding_voters;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::{format, vec, vec::Vec};
-use holdfast_cluster::{ClusterMap, DesiredState, DiskState, Exposure, Host, HostState, UnixSeconds, Vm};
+use holdfast_cluster::{
+    ClusterMap, Command, DesiredState, DiskState, Exposure, Host, HostCommand, HostState, UnixSeconds, Vm,
+    apply,
+};
 use holdfast_types::text::name_some;
 use holdfast_types::{HostId, VolumeId};
 
@@ -169,6 +173,28 @@ pub fn warnings_for_change(before: &ClusterMap, after: &ClusterMap, clock: UnixS
         }
     }
     warnings
+}
+
+/// Returns the warnings for a host that is in maintenance. They look ahead to the time when its VMs have left it.
+pub fn warnings_for_maintenance(map: &ClusterMap, host: HostId, clock: UnixSeconds) -> Vec<String> {
+    if !map.spreads_over_domains || !map.is_in_maintenance(host) {
+        return Vec::new();
+    }
+
+    let mut before = map.clone();
+    let end = Command::Host(HostCommand::SetMaintenance { host, on: false, now: clock });
+    if apply(&mut before, end).is_err() {
+        return Vec::new();
+    }
+
+    let mut after = map.clone();
+    for planned in evacuation(map, host) {
+        let run = after.vms.get_mut(&planned.vm).and_then(|vm| vm.make_mut().run.as_mut());
+        if let (Some(run), Ok(to)) = (run, planned.to) {
+            run.host = to;
+        }
+    }
+    warnings_for_change(&before, &after, clock)
 }
 
 /// Returns the hosts that need a domain and have none. A tie-breaker without one stands alone.
@@ -372,7 +398,13 @@ fn vms_without_host(map: &ClusterMap, clock: UnixSeconds) -> Vec<Obstacle> {
             first.unit.describe(map),
             first.vm.to.as_ref().err()?
         );
-        Some(Obstacle::new(kind, text, format!("{remedy}; `{}` has the details", first.unit.what_if(map))))
+        let failed = first.unit.hosts(map);
+        let resting = map.in_maintenance().find(|host| !failed.contains(host));
+        let first_step = resting.map_or_else(String::new, |host| {
+            format!("end the maintenance with `holdfast host maintenance off {}`, or ", map.host_name(host))
+        });
+        let advice = format!("{first_step}{remedy}; `{}` has the details", first.unit.what_if(map));
+        Some(Obstacle::new(kind, text, advice))
     };
     let kinds = [
         (ObstacleKind::Capacity, false, "give the other domains what is missing, or stop unneeded VMs"),

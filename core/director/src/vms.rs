@@ -69,6 +69,8 @@ pub enum PendingReason {
         lacks: Option<String>,
         /// A host that could run the VM after its maintenance.
         in_maintenance: Option<HostId>,
+        /// False if all hosts that could run VMs are down.
+        is_any_up: bool,
     },
     /// No eligible host has a network that the VM needs.
     Network {
@@ -173,6 +175,7 @@ impl PendingReason {
                  `holdfast vm stop {name}` frees it",
                 name_of(host)
             ),
+            PendingReason::NoHost { is_any_up: false, .. } => "no host that could run it is up".into(),
             PendingReason::NoHost { in_maintenance: Some(host), .. } => {
                 format!("{} is in maintenance, and no host in service has room for it", name_of(host))
             }

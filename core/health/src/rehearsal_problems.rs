@@ -79,6 +79,6 @@ mod tests {
         map.uptime = Uptime(week);
         assert!(overdue(&map).is_none());
         map.uptime = Uptime(week + 1);
-        assert!(overdue(&map).unwrap().summary.contains("erp from nas is overdue: no host has"));
+        assert!(overdue(&map).unwrap().summary.contains("erp from nas is overdue: no host that"));
     }
 }

@@ -24,7 +24,8 @@ pub struct Maintenance {
     /// Names of the virtual machines that are to return to the host after its maintenance.
     #[serde(default)]
     pub returning: Vec<String>,
-    /// Sentences that name the restarts and rollbacks which will find no host, apart from those in `vms`.
+    /// Sentences that name the restarts and rollbacks which will find no host, apart from those in `vms`. Others say that
+    /// some failure domain must not fail during the maintenance.
     #[serde(default)]
     pub warnings: Vec<String>,
 }

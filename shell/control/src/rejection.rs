@@ -8,7 +8,11 @@ use holdfast_cluster::{
     CommandError, CommandResult, DEFAULT_POOL, ObjectType, RuleFault, SingleResult, TaskId, VmResource,
 };
 use holdfast_consensus::ProposeError;
+use holdfast_types::text::name_some;
 use holdfast_types::{HostId, VmId, VolumeId};
+
+/// Number of VMs that a refusal names.
+const MAX_NAMED_VMS: usize = 20;
 
 /// Returns the API error for a command that the control plane has rejected.
 pub fn rejected(error: CommandError) -> ApiError {
@@ -40,8 +44,13 @@ fn field(error: &CommandError) -> Option<&'static str> {
         E::BadSize { .. } | E::PoolTooSmall { .. } | E::DomainTooSmall { .. } | E::CannotShrink { .. } => {
             "size"
         }
-        E::BadCopies { .. } | E::NotEnoughDisks { .. } | E::OriginHasFewerCopies { .. } => "copies",
-        E::NotEnoughDomains { .. } | E::TooManyCopiesForTwoRooms { .. } => "copies",
+        E::BadCopies { .. } | E::OriginHasFewerCopies { .. } | E::TooManyCopiesForTwoRooms { .. } => "copies",
+        // The request is not at fault if the disks exist, and their hosts are down.
+        E::NotEnoughDisks { have, copies, .. } | E::NotEnoughDomains { have, copies, .. }
+            if *have < usize::from(*copies) =>
+        {
+            "copies"
+        }
         E::WouldLower { .. } => "lower",
         E::WouldLose { .. } => "accept_loss",
         E::VmRuns { .. } | E::NetworkHasGuests { .. } => "force",
@@ -107,8 +116,17 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             (Refused, "choose a smaller size, or add disks in the smallest failure domain")
         }
         E::TooManyCopiesForTwoRooms { .. } => (Refused, "ask for 2 copies, which puts one in each room"),
-        E::NotEnoughDisks { .. } | E::NotEnoughDomains { .. } => {
+        E::NotEnoughDisks { up: 0, .. } | E::NotEnoughDomains { up: 0, .. } => {
             (Refused, "start the hosts that are down; `holdfast host ls` lists them")
+        }
+        E::NotEnoughDisks { up, .. } | E::NotEnoughDomains { up, .. } => {
+            return (
+                Refused,
+                format!(
+                    "start the hosts that are down, which `holdfast host ls` lists; or create a new volume or VM with \
+                     `copies` {up}, and raise its copies later with `holdfast volume set` or `holdfast vm set`"
+                ),
+            );
         }
         E::UserChanged => (Conflict, "try again"),
         E::CodeUsed => (Invalid, "wait for the app's next code"),
@@ -377,6 +395,16 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
     (kind, next.to_owned())
 }
 
+/// Names all `vms` in the refusal to delete an object that they use. The map names only the first.
+pub fn naming_users(mut error: ApiError, vms: &[String]) -> ApiError {
+    if let ("network-used" | "image-used", [first, _, ..]) = (&*error.code, vms) {
+        let all = format!("virtual machines {}", name_some(vms, MAX_NAMED_VMS));
+        error.message = error.message.replace(&format!("virtual machine {first}"), &all);
+        error.hint = error.hint.map(|hint| format!("{hint}; do the same for the other VMs"));
+    }
+    error
+}
+
 pub fn unexpected_result() -> ApiError {
     ApiError::new(ErrorKind::Internal, "unexpected response from the control plane")
 }
@@ -435,4 +463,53 @@ pub fn api_error(error: ProposeError) -> ApiError {
         ProposeError::TooLong { .. } => (ErrorKind::Invalid, "reduce the size of the request"),
     };
     ApiError::new(kind, error.to_string()).hint(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_that_are_down_are_no_fault_of_the_request_and_leave_a_way_out() {
+        let disks = |have, up| CommandError::NotEnoughDisks {
+            pool: DEFAULT_POOL.into(),
+            copies: 2,
+            need: 2,
+            have,
+            up,
+            need_up: 2,
+        };
+        let domains = |have, up| CommandError::NotEnoughDomains {
+            pool: DEFAULT_POOL.into(),
+            copies: 3,
+            limit: 1,
+            have,
+            up,
+        };
+        for (error, field, advice) in [
+            (disks(2, 1), None, "with `copies` 1, and raise"),
+            (domains(3, 1), None, "with `copies` 1, and raise"),
+            (disks(2, 0), None, "`holdfast host ls` lists them"),
+            (disks(1, 1), Some("copies"), "ask for fewer copies"),
+            (domains(2, 2), Some("copies"), "add a disk"),
+        ] {
+            let said = rejected(error);
+            assert_eq!(said.field.as_deref(), field, "{said}");
+            assert!(said.to_string().contains(advice), "{said}");
+        }
+    }
+
+    #[test]
+    fn a_refused_deletion_names_all_vms_that_use_the_object() {
+        let network = || CommandError::NetworkUsed { name: "lan".into(), vm: "a".into() };
+        let image = CommandError::ImageUsed { name: "cd".into(), vm: "a".into() };
+        let vms = ["a", "b", "c"].map(String::from);
+        for (error, users, expected) in [
+            (network(), 1, "network lan is used by virtual machine a"),
+            (network(), 3, "network lan is used by virtual machines a, b, c"),
+            (image, 2, "image cd is a CD-ROM of virtual machines a, b"),
+        ] {
+            assert_eq!(naming_users(rejected(error), &vms[..users]).message, expected);
+        }
+    }
 }

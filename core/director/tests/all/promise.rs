@@ -8,7 +8,9 @@ use holdfast_cluster::*;
 use holdfast_director::fit::{Demand, NoRoom, check_fit};
 use holdfast_director::ha::{predict_domain_loss, predict_failover, reserves_for_domains};
 use holdfast_director::new_vm::reduced_copies_warning;
-use holdfast_director::promise::{ObstacleKind, broken_path, caveats, obstacles, warnings_for_change};
+use holdfast_director::promise::{
+    ObstacleKind, broken_path, caveats, obstacles, warnings_for_change, warnings_for_maintenance,
+};
 use holdfast_director::spread_plan::SpreadPlan;
 use holdfast_director::{Leader, waits_for_host};
 use holdfast_liveness::Liveness;
@@ -389,5 +391,28 @@ fn a_new_vm_is_told_that_a_lost_rack_costs_it_a_copy() {
         map.spreads_over_domains = spreads;
         let said = reduced_copies_warning(&map, "vm0");
         assert_eq!(said.is_some_and(|it| it.contains("get 2 copies")), is_told, "{layout}");
+    }
+}
+
+#[test]
+fn a_maintenance_warns_if_it_ends_the_promise_and_names_its_own_end_as_the_remedy() {
+    for (layout, holders, vm_host, ends_promise) in [
+        ("abT", [1, 2], 2, true),
+        ("abT", [1, 2], 1, true),
+        ("aabbT", [1, 3], 3, false),
+        ("aabbT", [1, 3], 1, false),
+    ] {
+        let mut map = racks(layout, &holders);
+        map.hosts.values_mut().filter(|host| host.is_tie_breaker).for_each(|host| host.capabilities = None);
+        run_vm(&mut map, 100, vm_host, &holders);
+        assert_eq!(warnings_for_maintenance(&map, HostId(1), CLOCK), [""; 0]);
+
+        must_apply(
+            &mut map,
+            Command::Host(HostCommand::SetMaintenance { host: HostId(1), on: true, now: CLOCK }),
+        );
+        let said = warnings_for_maintenance(&map, HostId(1), CLOCK).concat();
+        assert_eq!(!said.is_empty(), ends_promise, "{layout}, VM on {vm_host}: {said}");
+        assert_eq!(said.contains("`holdfast host maintenance off n1`"), ends_promise, "{said}");
     }
 }

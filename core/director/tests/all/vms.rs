@@ -151,6 +151,11 @@ fn a_vm_that_fits_no_host_is_pending_with_a_reason() {
         HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).expect_err("it waits").describe(map)
     };
     assert_eq!(said(&map), "no host has 1340 MiB of memory free for it and its QEMU");
+
+    let mut dark = map.clone();
+    dark.hosts.values_mut().for_each(|host| host.state = HostState::Down);
+    assert_eq!(said(&dark), "no host that could run it is up");
+
     for host in 1..=3 {
         let facts = HostCapabilities {
             lacks: "QEMU is not installed".into(),

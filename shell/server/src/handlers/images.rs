@@ -20,7 +20,7 @@ use holdfast_cluster::{
 use holdfast_control::images::sources::{RequestSources, SourceInfo};
 use holdfast_control::images::uploads::IDLE_TIMEOUT;
 use holdfast_control::images::{catalogue, fetch};
-use holdfast_control::rejection::{TypedResult, rejected};
+use holdfast_control::rejection::{TypedResult, naming_users, rejected};
 use holdfast_control::snapshots::take;
 use holdfast_control::system::curl::without_secrets;
 use holdfast_control::vms::view;
@@ -209,7 +209,9 @@ impl Context {
     async fn delete_image(self, name: String) -> Result<Deleted, ApiError> {
         let map = self.newest_map().await;
         let volumes = Vec::from_iter(map.images.get(&name).into_iter().flat_map(|image| image.volumes()));
-        self.propose(Command::Image(ImageCommand::Delete { name: name.clone() })).await?;
+        let users = || view::images(&map).find(|image| image.name == name).map(|image| image.inserted_in);
+        let removed = self.propose(Command::Image(ImageCommand::Delete { name: name.clone() })).await;
+        removed.map_err(|error| naming_users(error, &users().unwrap_or_default()))?;
         let deleted = self.show_deleted(&volumes).await;
         self.audit(VolumeAction::ImageDeleted { name, held_by: deleted.holders() });
         Ok(deleted)

@@ -10,6 +10,7 @@ use holdfast_control::{unix_seconds, view};
 use holdfast_director::migration::{PlannedMigration, evacuation, has_just_failed};
 use holdfast_director::outage::{has_majority_without, volumes_blocked_without};
 use holdfast_director::outlook::blocked_restarts;
+use holdfast_director::promise::warnings_for_maintenance;
 use holdfast_events::HostEvent;
 use holdfast_types::HostId;
 
@@ -66,6 +67,10 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
         volumes.filter(|v| (v.copies == 1) == is_single).map(|v| v.name.clone()).collect()
     };
 
+    let mut warnings =
+        Vec::from_iter(staying_off.values().map(|warning| format!("Virtual machine {warning}.")));
+    warnings.extend(warnings_for_maintenance(map, host, unix_seconds()));
+
     Maintenance {
         host: host.0,
         since_ms: map.maintenance_since(host).map(|since| since.as_millis()),
@@ -79,7 +84,7 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
         single_copy_volumes: names(true),
         degraded_volumes: names(false),
         stop_loses_majority: !has_majority_without(map, voters, host),
-        warnings: staying_off.values().map(|warning| format!("Virtual machine {warning}.")).collect(),
+        warnings,
     }
 }
 

@@ -9,6 +9,7 @@ use holdfast_api::networks::{
     ADD_NETWORK, AddNetwork, CHANGE_NETWORK, ChangeNetwork, DELETE_NETWORK, NETWORK, NETWORKS, Network,
 };
 use holdfast_cluster::{ClusterMap, Command, NetworkCommand, ObjectType};
+use holdfast_control::rejection::naming_users;
 use holdfast_control::view as cluster_view;
 use holdfast_control::vms::network_definitions::{change_command, create_command};
 use holdfast_control::vms::view;
@@ -56,7 +57,10 @@ impl Context {
 
     /// Deletes a network that no VM uses, and the bridges created for it.
     async fn delete_network(self, name: String) -> Result<Removed, ApiError> {
-        self.propose(Command::Network(NetworkCommand::Delete { name: name.clone() })).await?;
+        let deleted = self.propose(Command::Network(NetworkCommand::Delete { name: name.clone() })).await;
+        deleted.map_err(|error| {
+            naming_users(error, &find(&self.shared.map(), &name).map(|it| it.vms).unwrap_or_default())
+        })?;
         self.audit(ClusterAction::NetworkDeleted { name: name.clone() });
         let map = self.newest_map().await;
         Ok(Removed { losses: self.show_losses(&map, references::to_network(&map, &name)) })
