@@ -196,7 +196,7 @@ async fn finished(session: &Session<'_>, kind: &Kind, object: Value) -> Result<O
     objects::fetch(session, kind, &object).await
 }
 
-async fn wait_for_task(session: &Session<'_>, id: &Value) -> Result<Value> {
+pub async fn wait_for_task(session: &Session<'_>, id: &Value) -> Result<Value> {
     loop {
         let task = session.get(&format!("/v1/tasks/{id}?wait_ms=20000")).await?;
         match task["state"].as_str() {

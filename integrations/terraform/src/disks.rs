@@ -5,10 +5,11 @@
 //! that no block has ever had is left alone.
 
 use crate::client::{Session, escaped};
+use crate::copies;
 use crate::error::{Error, Result};
 use crate::kinds::VM;
 use crate::model::{UNKNOWN, bytes, entries, is_known, items, text};
-use crate::objects::{find, path_of, resize, set_copies};
+use crate::objects::{find, path_of, resize};
 use crate::vm::{next, remove_device};
 use hyper::Method;
 use serde_json::{Map, Value, json};
@@ -342,10 +343,10 @@ pub async fn change_copies(session: &Session<'_>, prior: &Value, planned: &Value
 
     // Only the request for the whole VM reaches the volume of the firmware, which the API does not name.
     if own.len() == items(&vm["disks"]).len() {
-        return set_copies(session, &path_of(&VM, vm), copies, lower).await;
+        return copies::set(session, &path_of(&VM, vm), copies, lower).await;
     }
     for disk in own {
-        set_copies(session, &format!("/v1/volumes/{}", escaped(&disk["volume"])), copies, lower).await?;
+        copies::set(session, &copies::path_of_volume(&disk["volume"]), copies, lower).await?;
     }
     if vm["uefi"] == true {
         let name = text(&vm["name"]);

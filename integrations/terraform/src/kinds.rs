@@ -126,7 +126,7 @@ pub const VOLUME: Kind = Kind {
 
 #[rustfmt::skip]
 pub const IMAGE: Kind = Kind {
-    name: "image", path: "/v1/images", special: Special::None,
+    name: "image", path: "/v1/images", special: Special::Image,
     deletion: Some("The recycle bin does not keep images. VMs that were made from it keep their disks."),
     fields: &[
         ID, CLUSTER, NAME,
@@ -135,7 +135,7 @@ pub const IMAGE: Kind = Kind {
         field("checksum", Text, Kept, "The source's checksum, such as `sha256:…`.").replaces(),
         field("checksums", Text, Kept, "The URL of a file of checksums.").replaces(),
         field("kind", Text, Kept, "`disk` or `iso`."),
-        POOL, COPIES.replaces(),
+        POOL, COPIES,
         field("size", Size, Output, "The size."),
     ],
 };

@@ -5,6 +5,7 @@
 //! `protocol` answers its calls with `messages` and `schema`.
 
 mod client;
+mod copies;
 mod creation;
 mod dangers;
 mod disks;

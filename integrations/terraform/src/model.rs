@@ -26,9 +26,9 @@ pub struct Kind {
 /// The steps that a kind needs beyond POST, GET, PATCH and DELETE with its fields.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Special {
-    None,
     Vm,
     Volume,
+    Image,
     Network,
     Target,
     Policy,

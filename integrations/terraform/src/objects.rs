@@ -6,7 +6,7 @@
 use crate::client::{Session, escaped};
 use crate::error::{Error, ErrorKind, Result};
 use crate::model::{Kind, Special, bytes, entries, items, managed, text};
-use crate::{creation, dangers, disks, network, plan, vm};
+use crate::{copies, creation, dangers, disks, network, plan, vm};
 use hyper::Method;
 use serde_json::{Map, Value, json};
 
@@ -142,6 +142,7 @@ pub async fn plan(
         dangers::of_change(session, kind, prior, &plan.state).await?;
     } else {
         dangers::check_replacement(session, kind, prior).await?;
+        dangers::check_successor(session, kind, prior, config).await?;
         dangers::of_deletion(session, kind, prior).await;
     }
     Ok(plan)
@@ -259,6 +260,11 @@ async fn converge(session: &Session<'_>, kind: &Kind, prior: &Value, planned: &V
     let current = current_state(session, kind, prior).await?;
     let mut body = plan::changes(kind.fields, &current, planned);
     let path = path_of(kind, prior);
+    if kind.special == Special::Image
+        && let Some(copies) = body.remove("copies")
+    {
+        copies::set_of_image(session, &require(session, kind, prior).await?, &copies).await?;
+    }
 
     match kind.special {
         Special::Vm => return vm::converge(session, prior, &current, planned, body).await,
@@ -291,14 +297,9 @@ async fn change_volume(
         resize(session, path, size).await?;
     }
     if let Some(copies) = body.get("copies") {
-        set_copies(session, path, copies, copies.as_u64() < current["copies"].as_u64()).await?;
+        copies::set(session, path, copies, copies.as_u64() < current["copies"].as_u64()).await?;
     }
     Ok(())
-}
-
-pub async fn set_copies(session: &Session<'_>, path: &str, copies: &Value, lower: bool) -> Result<()> {
-    let body = json!({ "copies": copies, "lower": lower });
-    session.change(Method::PUT, &format!("{path}/copies"), body).await.map(drop)
 }
 
 pub async fn resize(session: &Session<'_>, volume_path: &str, size: &Value) -> Result<()> {

@@ -203,6 +203,17 @@ fn copies_apply_to_own_disks_only_and_fewer_cause_a_warning() {
 }
 
 #[test]
+fn copies_are_dropped_only_after_a_check_that_leaves_no_damage() {
+    for (repaired, omitted_blocks, is_intact) in
+        [(&[][..], 0, true), (&[true], 0, true), (&[true, false], 0, false), (&[true], 1, false)]
+    {
+        let findings = Vec::from_iter(repaired.iter().map(|repaired| json!({ "repaired": repaired })));
+        let report = json!({ "volume": "v", "findings": findings, "omitted_blocks": omitted_blocks });
+        assert_eq!(crate::copies::require_intact(&report).is_ok(), is_intact, "{report}");
+    }
+}
+
+#[test]
 fn a_wish_that_the_guest_has_not_granted_stays_a_change() {
     let ignoring = read(&state(), with(live(), json!({ "should_run": false, "state": "shutting-down" })));
     let mut holding = live();

@@ -273,8 +273,6 @@ def every_resource_changes_in_place_shows_drift_and_can_be_imported():
 
     # The VM's copies are not those of a volume that it only has attached.
     site.edit(('"160M"', '"160M"\n  copies = 2'))
-    for disk in get("vms/erp")["disks"]:
-        holdfast("volume", "check", disk["volume"])
     site.apply("lowers the copies")
     same([get(f"volumes/{name}")["copies"] for name in ("erp", "erp-data", "archive")], [2, 2, 3])
     site.edit(("\n  copies = 2", ""))
@@ -334,6 +332,53 @@ def an_apply_goes_on_when_its_host_dies():
     site.assert_no_change()
     same(created("d"), [f"d{number}" for number in range(6)])
     run(ROOT / "x", "start", "1")
+    site.destroy()
+
+
+def copies_change_in_place_and_no_replacement_begins_that_must_fail():
+    text = """
+resource "holdfast_vm" "original" {
+  name      = "original"
+  disk_size = "1M"
+  memory    = "128M"
+  running   = false
+  disk "second" { size = "1M" }
+}
+resource "holdfast_image" "golden" {
+  name    = "golden"
+  from_vm = holdfast_vm.original.name
+  copies  = 3 # image
+}
+resource "holdfast_vm" "made" {
+  name    = "made"
+  image   = holdfast_image.golden.name
+  running = false
+  copies  = 3 # VM
+}
+resource "holdfast_volume" "loose" {
+  name   = "loose"
+  size   = "1M"
+  copies = 3 # volume
+}
+"""
+    site = Site("copies", HEADER + text)
+    site.apply("4 added")
+    image = get("images/golden")
+
+    # An image needs as many copies as its clones.
+    site.edit(("3 # image", "2 # image"))
+    site.says("the VMs first", "plan")
+    site.edit(("2 # image", "3 # image"), ("3 # VM", "2 # VM"), ("3 # volume", "2 # volume"))
+    site.apply("0 added, 2 changed, 0 destroyed")
+    site.edit(("3 # image", "2 # image"))
+    site.apply("0 added, 1 changed, 0 destroyed")
+    same([get(f"volumes/{name}")["copies"] for name in ["made", "loose", *image["volumes"]]], [2, 2, 2, 2])
+
+    # The demo has three hosts, so the new volume would be refused after the old one is gone.
+    site.edit(('"loose"\n', '"tight"\n'), ("2 # volume", "4 # volume"))
+    site.says("cannot be replaced now", "apply", "-auto-approve", status=1)
+    assert get("volumes/loose")
+    site.edit(('"tight"\n', '"loose"\n'), ("4 # volume", "2 # volume"))
     site.destroy()
 
 
@@ -522,6 +567,7 @@ STEPS = [
     every_resource_changes_in_place_shows_drift_and_can_be_imported,
     the_manuals_site_applies,
     an_empty_vm_gets_a_start_order_and_more_copies,
+    copies_change_in_place_and_no_replacement_begins_that_must_fail,
     strangers_are_refused,
     only_its_own_terraform_reaches_the_provider,
     a_killed_apply_leaves_nothing_that_blocks_the_next,

@@ -26,6 +26,9 @@ pub struct Image {
     pub size: u64,
     /// The volume that stores the image.
     pub volume: String,
+    /// All its volumes, `volume` first. A template has one for each disk, for its cloud-init data and for its UEFI variables.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
     /// The pool that stores the image.
     #[serde(default)]
     pub pool: String,

@@ -383,6 +383,7 @@ fn unused_image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
         revision: crate::view::revision_of(map, holdfast_cluster::ObjectType::Image, &image.name),
         size: volume.map_or(0, |v| v.size),
         volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
+        volumes: image.volumes().filter_map(|id| Some(map.volumes.get(&id)?.name.clone())).collect(),
         pool: volume.map(|v| v.pool.clone()).unwrap_or_default(),
         copies: volume.map_or(0, |v| v.copies),
         source: crate::system::curl::without_secrets(&image.source),
