@@ -252,8 +252,8 @@ export type CredentialList = { items: (Credential)[]; next?: string | null; revi
 /** A request to declare a host or disk permanently lost. */
 export type DeclareLost = { accept_loss?: boolean; };
 
-/** The result of declaring a host lost. */
-export type DeclaredLost = { losses: (string)[]; };
+/** The result of declaring a disk, a host or a failure domain lost. */
+export type DeclaredLost = { losses?: (string)[]; };
 
 /** The result of deleting a volume, a virtual machine, an image, a snapshot or an entry of the bin. */
 export type Deleted = { bin_entry?: number | null; held_by: (Holder)[]; losses?: (Loss)[]; restore_needs_admin?: boolean; };
@@ -430,7 +430,7 @@ export type HostTrust = { id: number; key?: string | null; name: string; state: 
 export type HostUpdate = { downtime: (string)[]; installed: number; kept_back: number; name: string; needs_reboot: boolean; rebooted: boolean; state: UpdateState; summary: string; };
 
 /** A disk image or an ISO from which virtual machines can be created. */
-export type Image = { checksum?: string | null; copies?: number; created_ms: number; id?: number | null; inserted_in: (string)[]; kind: ImageKind; name: string; pool?: string; revision?: string; size: number; source: string; task?: number | null; template?: Template | null; vms: (string)[]; volume: string; };
+export type Image = { checksum?: string | null; copies?: number; created_ms: number; id?: number | null; inserted_in: (string)[]; kind: ImageKind; name: string; pool?: string; revision?: string; size: number; source: string; task?: number | null; template?: Template | null; vms: (string)[]; volume: string; volumes?: (string)[]; };
 
 /** The kind of medium that an image holds. - `disk`: A hard disk with an installed system. - `iso`: A CD or DVD, such as an installer. It never becomes a hard disk. */
 export type ImageKind = "disk" | "iso";
@@ -660,7 +660,7 @@ export type ResizeVolume = { size: number; };
 /** A request to choose between copies that differ. */
 export type ResolveVolume = { keep: string; };
 
-/** The virtual machines that restarted after failures of one kind on one host. */
+/** The virtual machines that restarted one after another, after the same kind of failure on the same host. */
 export type Restarts = { at_ms: number; host_failed: boolean; host_name: string; vms: (string)[]; };
 
 /** A request to restore a backup. */
