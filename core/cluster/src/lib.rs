@@ -157,7 +157,7 @@ pub use update::record::*;
 pub use uptime::Moment;
 pub use vms::apply::devices::check_boots;
 pub use vms::command::*;
-pub use vms::imports::{Checkpoint, ImportRun, SOURCE_INVALID, UnfinishedImport};
+pub use vms::imports::{Checkpoint, ImportRun, MAX_DISK_LAYERS, UnfinishedImport};
 pub use vms::locality::start_localizing;
 pub use vms::record::*;
 pub use vms::start_order::*;

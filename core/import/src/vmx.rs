@@ -116,7 +116,7 @@ impl Vmx {
 
         if self.get("cleanshutdown").is_some_and(|value| !vmware::is_true(value)) {
             vm.changed.push(
-                "VMware recorded no clean power-off. Files that were copied while it ran are damaged.".into(),
+                "VMware recorded no clean power-off, as is normal while it runs. If these files are a copy of a running VM, they are damaged.".into(),
             );
         }
         Ok(vm)

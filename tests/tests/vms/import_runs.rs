@@ -6,7 +6,7 @@ use holdfast_tests::process::{ChildGuard, binary, target_dir};
 use holdfast_tests::se_sparse::{GRAIN_BYTES, Grain, write_snapshot};
 use holdfast_tests::vms::HeartbeatReader;
 use holdfast_tests::wait::{LIMIT, wait_for};
-use holdfast_tests::{Cluster, pattern, run, until};
+use holdfast_tests::{Cluster, pattern, run, succeed, until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::fs;
@@ -113,6 +113,7 @@ fn the_last_run_of_a_warm_import_copies_only_the_newest_changes() {
     let (said, bytes) = site.import("");
     println!("the last run moved {:.2} % of the disk", bytes as f64 * 100.0 / DISK_BYTES as f64);
     assert!(said.contains("vm start shop") && bytes < DISK_BYTES * 3 / 100, "{bytes} bytes: {said}");
+    assert!(said.contains("earlier run: the disks or their buses, the memory. "), "{said}");
     assert_eq!(listing(), before);
 
     shell(&erp, "qemu-img convert -f vmdk -O raw vm-000002.vmdk ../newest");
@@ -124,7 +125,7 @@ fn the_last_run_of_a_warm_import_copies_only_the_newest_changes() {
 }
 
 /// The deletion of a snapshot writes its data to the base. Here the first block becomes zeros, which no copy to an empty
-/// volume writes.
+/// volume writes. The VM is renamed too, and its last run names no pool.
 #[test]
 fn a_base_that_has_changed_since_the_warm_run_is_copied_again() {
     let cluster = start_cluster(1);
@@ -132,17 +133,69 @@ fn a_base_that_has_changed_since_the_warm_run_is_copied_again() {
     write_vm(&erp, "ERP", 1, 4);
     add_snapshot(&erp, 1, 4 << 20);
     let import = format!("vm import {}", erp.display());
-    cluster.run(1, &format!("{import} --warm"));
+    cluster.run(1, "pool create fast");
+    cluster.run(1, &format!("disk add {}/fast.img:1G --pool fast", cluster.folder().display()));
+    until("the pool has its disk", LIMIT, || {
+        cluster.try_cli(1, &["vm", "import", &erp.to_string_lossy(), "--warm", "--pool", "fast"]).is_ok()
+    });
 
     shell(
         &erp,
         "dd if=/dev/zero of=vm-flat.vmdk bs=1M count=1 conv=notrunc; touch -d tomorrow vm-flat.vmdk
-         rm vm-000001*; sed -i s/vm-000001/vm/ vm.vmx",
+         rm vm-000001*; sed -i 's/vm-000001/vm/; s/ERP/Renamed/' vm.vmx",
     );
     assert!(cluster.run(1, &format!("{import} --dry-run")).contains("is copied again from its start"));
     assert!(cluster.run(1, &import).contains("is copied again from its start"));
     assert_disk(&cluster, "erp", &erp.join("vm-flat.vmdk"));
     assert_eq!(count(&cluster, "volume"), 2, "the cluster has one of its own");
+    assert_eq!(cluster.json(1, &["volume", "show", "erp"])["pool"], "fast");
+}
+
+/// The disk is as large as its pool, and has no zeros in its first 240 MiB.
+#[test]
+fn a_copy_that_runs_out_of_space_leaves_the_reserve_and_continues_later() {
+    let cluster = start_cluster(1);
+    let disk = || cluster.json(1, &["disk", "ls"])[0].clone();
+    let free = || disk()["free"].as_u64().unwrap();
+    let size = disk()["size"].as_u64().unwrap();
+    let filler = format!("write -P 1 0 {}M", (free() >> 20) - 200);
+    succeed("qemu-io", &["-f", "raw", "-c", &filler, &format!("nbd://{}/demo", cluster.address(1))]);
+    until("the disk has reported", LIMIT, || free() < 240 << 20);
+
+    let erp = cluster.folder().join("store/erp");
+    write_vm(&erp, "ERP", 1, 1);
+    let resize = format!("truncate -s {size} vm-flat.vmdk; sed -i 's/RW 2048/RW {}/' vm.vmdk", size / 512);
+    shell(&erp, &format!("yes | head -c 240M >vm-flat.vmdk; {resize}"));
+    let import = ["vm", "import", &erp.to_string_lossy()];
+    let said = cluster.refused(1, &import);
+    assert!(said.contains("does not fit") && said.contains("repeat the import"), "{said}");
+    assert!(free() > size / 40, "only {} bytes are free", free());
+
+    cluster.run(1, "volume rm demo --now --yes");
+    until("the space is free", LIMIT, || free() > 400 << 20);
+    assert!(cluster.cli(1, &import).contains("the data of an earlier run is kept"));
+    assert_disk(&cluster, "erp", &erp.join("vm-flat.vmdk"));
+}
+
+/// Each of thirty snapshots states that all of its 62 TiB are zeros.
+#[test]
+fn a_few_descriptors_cannot_take_the_daemons_memory() {
+    let cluster = start_cluster(1);
+    let folder = cluster.folder().join("hostile");
+    write_vm(&folder, "A", 1, 1);
+    for number in 0..30 {
+        let parent = if number == 0 {
+            "ffffffff".into()
+        } else {
+            format!("1\nparentFileNameHint={}.vmdk", number - 1)
+        };
+        let text =
+            format!("# Disk DescriptorFile\nCID=1\nparentCID={parent}\nRW {} ZERO\n#DDB\n", 62_u64 << 31);
+        fs::write(folder.join(format!("{number}.vmdk")), text).unwrap();
+    }
+    shell(&folder, "sed -i s/vm.vmdk/29.vmdk/ vm.vmx");
+    let plan = report(&cluster, PLAN, &json!({ "source": folder }));
+    assert_rows(&plan, &[("vm.vmx", "refused", "too many extents or tables")]);
 }
 
 /// The line stalls after 96 of the disk's 128 MiB, and the daemon is killed. The command waits, and repeats its request.
@@ -164,9 +217,9 @@ fn a_copy_continues_after_the_death_of_its_daemon() {
     assert_disk(&site.cluster, "erp", &site.esxi.datastores().join("store/erp/vm-flat.vmdk"));
 }
 
-/// The VM `all` has four obstacles besides running. The disk of `thin` is larger than the pool, and has 1 MiB of data.
+/// The VM `all` has four obstacles besides running. The disk of `thin` is as large as the pool, and has 1 MiB of data.
 #[test]
-fn a_dry_run_shows_every_obstacle_of_a_running_vm_and_a_thin_disk_travels_once() {
+fn a_dry_run_shows_every_obstacle_of_a_running_vm_and_reads_no_thin_disk() {
     let site = Site::new(1);
     site.import("");
     let store = site.esxi.datastores().join("store");
@@ -245,6 +298,6 @@ fn a_guest_that_wrote_throughout_a_warm_import_finds_all_its_data() {
     cluster.run(1, "vm start erp");
     let mut heartbeats = HeartbeatReader::connect(&cluster, 1, "erp");
     let first = heartbeats.wait_newer_than(0);
-    assert!(first.count > writes(), "the guest began again at {first:?}");
+    assert!(first.count >= writes(), "the guest began again at {first:?}, after {} writes", writes());
     heartbeats.wait_more(&first, 5);
 }

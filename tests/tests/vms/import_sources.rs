@@ -256,7 +256,7 @@ fn eighty_vms_are_one_import_and_a_plan_adds_up_the_space() {
 }
 
 /// `halfway` starts an import from a fake ESXi host, which stalls after 32 of the disk's 48 MiB. The import is then
-/// cancelled, or finds its VM running, and must leave nothing. It then loses its daemon, and leaves a VM to delete. A broken connection alone must only make
+/// cancelled, and must leave nothing. If it finds its VM running, or loses its daemon, it leaves a VM to delete. A broken connection alone must only make
 /// it resume.
 #[test]
 fn an_import_over_ssh_resumes_and_an_unfinished_one_leaves_nothing() {
@@ -314,6 +314,8 @@ fn an_import_over_ssh_resumes_and_an_unfinished_one_leaves_nothing() {
     esxi.break_line();
     let (_, outcome) = finish(&cluster, &task);
     assert_rows(&outcome, &[("vm.vmx", "failed", "is running")]);
+    assert_eq!(cluster.vm("erp")["imported_bytes"], 48 << 20);
+    cluster.run(1, "vm rm erp");
     assert_nothing_left(&cluster);
     shell(&erp, "rm vm.vmx.lck");
 
@@ -388,6 +390,7 @@ fn disks_in_other_folders_arrive_if_the_source_includes_them() {
         &finish(&cluster, &task).1,
         &[("fast/erp/vm.vmx", "failed", "u2/erp/vm-flat.vmdk has changed")],
     );
+    cluster.run(1, "vm rm erp");
 
     // The same files are now mounted, and no folder has the second UUID. Each case makes a change, and takes it back.
     shell(&root, "mv u2 large");
@@ -401,6 +404,12 @@ fn disks_in_other_folders_arrive_if_the_source_includes_them() {
         ("", None, "u2=FOLDER", ""),
         ("", Some("u1"), "lead to the same disk", ""),
         ("cp -r large ..; ln -s ../large out", Some("out"), "outside the source", "rm out"),
+        (
+            "sed -i s,vm-flat,../base/vm-flat, u1/erp/vm.vmdk",
+            Some("large"),
+            "which is no disk",
+            "sed -i s,../base/,, u1/erp/vm.vmdk",
+        ),
         ("touch large/erp/.lck-0200", Some("large"), "may be in use", "rm large/erp/.lck-0200"),
         (&snapshot("large/erp"), Some("large"), "large/erp/vm.vmdk lacks the newer", "rm large/erp/s.vmdk"),
         (&snapshot("u1/erp"), Some("large"), "large/erp/vm.vmdk lacks the newer", "rm u1/erp/s.vmdk"),
@@ -415,7 +424,8 @@ fn disks_in_other_folders_arrive_if_the_source_includes_them() {
     let import = format!("vm import {} --only erp", root.display());
     let said = cluster.refused(1, &Vec::from_iter(import.split(' ')));
     assert!(said.contains("--datastore u2=FOLDER"), "{said}");
-    cluster.run(1, &format!("{import} --datastore u2={}/large", root.display()));
+    let said = cluster.run(1, &format!("{import} --datastore u2={}/large", root.display()));
+    assert!(said.contains(&format!("its files in {}/large/erp", root.display())), "{said}");
     assert_disk(&cluster, "erp", &root.join("u1/erp/vm-flat.vmdk"));
     shell(
         &root,

@@ -127,13 +127,14 @@ impl ClusterMap {
         volumes.into_iter().chain(self.real_vms().map(|vm| Subject::Vm(vm.id)))
     }
 
-    /// Returns false for a deleted subject, and for a VM that has no disk or is still being created.
+    /// Returns false for a deleted subject, and for a VM that has no disk or is still being created or prepared.
     pub fn has_data_to_back_up(&self, subject: Subject) -> bool {
         match subject {
             Subject::Vm(id) => self
                 .vms
                 .get(&id)
-                .is_some_and(|vm| vm.creation_task.is_none() && vm.spec.volumes().next().is_some()),
+                .filter(|vm| vm.creation_task.is_none() && self.preparation_of(vm).is_none())
+                .is_some_and(|vm| vm.spec.volumes().next().is_some()),
             Subject::Volume(id) => self.volumes.get(&id).is_some_and(|volume| !volume.is_hidden()),
         }
     }

@@ -7,16 +7,15 @@
 use super::{change, find, reserve_for_task};
 use crate::apply::{Changed, Outcome, check_limit};
 use crate::{
-    ClusterMap, CommandError, DesiredState, NewVm, SingleResult, Task, TaskId, TaskWork, Vm, tasks, volumes,
+    ClusterMap, CommandError, NewVm, SingleResult, Task, TaskId, TaskWork, Vm, VmSettings, VmSpec, tasks,
+    volumes,
 };
 use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_types::{Growing, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
-/// The error code of a copy whose source is damaged, has changed or is in use. No later run can continue it.
-pub const SOURCE_INVALID: &str = "source-invalid";
-/// Maximum number of layers in a [`Checkpoint`]. VMware allows 255 snapshots of a disk.
-const MAX_LAYERS: usize = 1024;
+/// Maximum number of layers of a disk. VMware allows 255 snapshots.
+pub const MAX_DISK_LAYERS: usize = 256;
 
 /// The part of a VMware disk that a volume holds. A layer is the disk's base, or the changes after one snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +87,31 @@ impl Vm {
     }
 }
 
+impl VmSpec {
+    /// Names the parts in which another run of the import has built the VM differently.
+    pub fn differences_from(&self, other: &Self) -> Vec<&'static str> {
+        let buses = |spec: &Self| Vec::from_iter(spec.disks.iter().map(|disk| disk.bus));
+        let adapters =
+            |spec: &Self| Vec::from_iter(spec.interfaces.iter().map(|it| (it.network.clone(), it.model)));
+        let but_memory = |spec: &Self| VmSettings { memory: 0, ..VmSettings::clone(&spec.settings) };
+        let parts = [
+            ("the disks or their buses", buses(self) != buses(other)),
+            ("the interfaces or their networks", adapters(self) != adapters(other)),
+            ("the memory", self.settings.memory != other.settings.memory),
+            ("other settings", but_memory(self) != but_memory(other)),
+        ];
+        parts.into_iter().filter(|(_, differs)| *differs).map(|(part, _)| part).collect()
+    }
+}
+
 impl ClusterMap {
+    /// Fails while an import works on the VM, or has yet to finish it. A start that waited would surprise the operator,
+    /// and come before the guest's preparation.
+    pub fn check_import_is_over(&self, vm: &Vm) -> Result<(), CommandError> {
+        let is_busy = vm.unfinished_import.is_some() || self.preparation_of(vm).is_some();
+        if is_busy { Err(vm.unfinished_error()) } else { Ok(()) }
+    }
+
     /// Returns the progress of the import that fills a volume. It is empty for any other volume.
     pub fn checkpoint(&self, volume: VolumeId) -> Checkpoint {
         let mut imports = self.vms.values().filter_map(|vm| vm.unfinished_import.as_ref());
@@ -157,7 +180,7 @@ pub(crate) fn record(
     volume: VolumeId,
     checkpoint: Checkpoint,
 ) -> Outcome {
-    check_limit("layers of a disk", checkpoint.layers.len(), MAX_LAYERS)?;
+    check_limit("layers of a disk", checkpoint.layers.len().saturating_sub(1), MAX_DISK_LAYERS)?;
     let running = map.tasks.get(&task).filter(|task| task.ended.is_none());
     let Some(&TaskWork::CreateVm(id)) = running.map(|task| &task.work) else {
         return Err(CommandError::NoSuchTask(task));
@@ -194,19 +217,17 @@ pub(crate) fn end_copies(map: &mut ClusterMap, task: &Task) -> Result<(), Comman
 
 /// Keeps the VM for another run if `task`, which has just ended, leaves it worth that. Returns true if it did.
 ///
-/// A cancellation and a faulty source undo a first run. They never cost the data of an earlier one.
+/// Only a cancellation undoes a run, and only a first one. Any failure may pass, and the next run judges the data.
 pub(crate) fn pause(map: &mut ClusterMap, id: VmId, task: &Task) -> bool {
     let Some(vm) = map.vms.get(&id).cloned() else { return false };
     let Some(import) = &vm.unfinished_import else { return false };
 
-    let is_undone = task.is_cancelled || task.error_code.as_deref() == Some(SOURCE_INVALID);
     let stays = match task.error {
         None => import.is_warm,
-        Some(_) => import.is_continued || (!is_undone && !import.checkpoints.is_empty()),
+        Some(_) => import.is_continued || (!task.is_cancelled && !import.checkpoints.is_empty()),
     };
     if stays {
         change_import(map, id, |import| import.is_paused = true);
-        change(map, id, |vm| vm.wanted = DesiredState::Stopped);
         // The new generation shuts out a copy that has not noticed the end of its task.
         vm.spec.volumes().for_each(|volume| reserve_for_task(map, volume));
     }

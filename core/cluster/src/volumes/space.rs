@@ -228,6 +228,16 @@ impl ClusterMap {
         sums
     }
 
+    /// Returns the number of extents that a job without a claim may add to a volume, wherever they lie. Fails if one of its
+    /// disks has no room for any.
+    pub fn room_in_volume(&self, volume: VolumeId) -> Result<u64, Shortage> {
+        let room = Room::new(self);
+        let copies = self.segments.of_volume(volume).iter().flat_map(|info| &info.members);
+        let disks = BTreeSet::from_iter(copies.filter(|copy| self.intact(copy)).map(|copy| copy.disk));
+        let Some(fullest) = disks.into_iter().min_by_key(|disk| room.on(*disk)) else { return Ok(0) };
+        room.shortage(fullest, EXTENT).map_or(Ok(room.on(fullest) / EXTENT), Err)
+    }
+
     /// Checks that a task's need fits on the disks of all copies. The error is about the disk that lacks most.
     ///
     /// The answer can change at any time. A task must propose `ClaimSpace`, which checks again, before it writes.

@@ -32,9 +32,10 @@ pub fn power<'a>(
     }
 
     if request == Power::Want(DesiredState::Running) {
-        let unfinished = Vec::from_iter(vms.extract_if(.., |vm| vm.awaits_last_run()));
-        if let Some(vm) = unfinished.first().filter(|_| vms.is_empty()) {
-            return Err(vm.unfinished_error().into());
+        let refusal = vms.first().and_then(|vm| map.check_import_is_over(vm).err());
+        vms.retain(|vm| map.check_import_is_over(vm).is_ok());
+        if let Some(error) = refusal.filter(|_| vms.is_empty()) {
+            return Err(error.into());
         }
     }
 

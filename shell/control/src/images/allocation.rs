@@ -1,7 +1,7 @@
 //! Measures the space that disk images need, and claims it for the task that copies them.
 //!
 //! A flat VMware disk shows its zeros only to a reader, and may lie beyond a slow line. If it does not fit at its full
-//! size, it is copied without a claim, and [`check_room`] stops the copy when the space runs out.
+//! size, it is copied without a claim, and only as far as [`room_for`] allows.
 
 use super::image_file::{ImageFile, Reader};
 use super::qemu_img::{self, Medium, PROGRAM, RAW};
@@ -64,13 +64,13 @@ pub(super) async fn claim(
     Ok(doubt.is_none())
 }
 
-/// Fails if a copy without a claim may not write at this byte of its volume.
-pub(super) fn check_room(map: &ClusterMap, volume: VolumeId, position: u64) -> Result<(), ApiError> {
-    let mut need = SpaceNeed::default();
-    need.add_ranges(volume, std::iter::once(position..position + 1));
-    map.check_space(&need).map_err(|shortage| {
+/// Returns the number of extents that a copy without a claim may add to its volume.
+pub(super) fn room_for(map: &ClusterMap, volume: VolumeId) -> Result<u64, ApiError> {
+    map.room_in_volume(volume).map_err(|shortage| {
         let message = format!("the data does not fit: its next part {shortage}");
-        ApiError { message, ..rejected(CommandError::NoSpace(shortage.into())) }
+        let hint =
+            "delete data; or add disks, and wait until `holdfast pool rebalance --dry-run` lists no moves";
+        ApiError { message, ..rejected(CommandError::NoSpace(shortage.into())).hint(hint) }
     })
 }
 

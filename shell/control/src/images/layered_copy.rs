@@ -6,16 +6,19 @@
 use super::vmdk::{Disk, Step, StepProgress, Writer};
 use super::{Target, allocation};
 use crate::Shared;
-use crate::tasks::TaskFailure;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, SOURCE_INVALID, TaskId, VmCommand};
+use holdfast_cluster::{Command, TaskId, VmCommand};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 
 /// An interruption costs at most this much of the copy's time.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
+/// Time for the writes in flight to end, and for their disks to report the free space.
+const SPACE_REPORT_DELAY: Duration = Duration::from_secs(5);
+const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The copy of one disk.
@@ -28,17 +31,37 @@ pub(super) struct LayeredCopy<'a> {
 
 impl LayeredCopy<'_> {
     /// Copies all that the volume lacks.
-    pub(super) async fn run(&self) -> Result<(), TaskFailure> {
-        self.copy_layers().await.map_err(|error| match error.kind {
-            ErrorKind::Invalid | ErrorKind::Conflict => TaskFailure::new(SOURCE_INVALID, error.to_string()),
-            _ => error.into(),
-        })
+    pub(super) async fn run(&self) -> Result<(), ApiError> {
+        let writer =
+            Writer::new(self.shared.dir.vms(), self.volume.medium.name.clone(), self.volume.is_claimed);
+        let space = async {
+            let Some(allowance) = &writer.allowance else { return std::future::pending().await };
+            self.keep_allowing(allowance).await
+        };
+        tokio::select! {
+            copied = self.copy_layers(&writer) => copied,
+            stopped = space => stopped,
+        }
     }
 
-    async fn copy_layers(&self) -> Result<(), ApiError> {
+    /// Lets a copy without a claim write as much as its disks can spare, and fails when they can spare nothing. The map
+    /// learns of writes late, so the allowance is renewed only after a pause.
+    async fn keep_allowing(&self, allowance: &Semaphore) -> Result<(), ApiError> {
+        let room = || allocation::room_for(&self.shared.map(), self.volume.id).map(|chunks| chunks as usize);
+        loop {
+            sleep(SPACE_REPORT_DELAY).await;
+            allowance.add_permits(room()?);
+            while allowance.available_permits() > 0 {
+                sleep(SPACE_INTERVAL).await;
+                // Other writers may have taken a part of the room.
+                allowance.forget_permits(allowance.available_permits().saturating_sub(room()?));
+            }
+        }
+    }
+
+    async fn copy_layers(&self, writer: &Arc<Writer>) -> Result<(), ApiError> {
         let steps = self.disk.steps(&self.volume.copied).await?;
         let total_bytes = steps.iter().map(|step| step.read_bytes).sum::<u64>().max(1) as f64;
-        let writer = Writer::new(self.shared.dir.vms(), self.volume.medium.name.clone());
         self.disk.check_unchanged().await?;
 
         let mut done_bytes = 0.0;
@@ -49,7 +72,7 @@ impl LayeredCopy<'_> {
             let copied = tokio::select! {
                 copied = self.disk.clone().copy(step, writer.clone(), sender) => copied,
                 Err(error) = self.keep_recording(step, &progress) => Err(error),
-                Err(error) = self.keep_reporting(&progress, per_cent) => Err(error),
+                never = self.keep_reporting(&progress, per_cent) => match never {},
             };
 
             let position = if copied.is_ok() { self.disk.size } else { progress.borrow().position };
@@ -77,18 +100,14 @@ impl LayeredCopy<'_> {
         }
     }
 
-    /// Publishes the progress, and fails when a copy without a claim runs out of space.
     async fn keep_reporting(
         &self,
         progress: &watch::Receiver<StepProgress>,
         per_cent: impl Fn(f64) -> f64,
-    ) -> Result<(), ApiError> {
+    ) -> Infallible {
         loop {
-            let StepProgress { position, share } = *progress.borrow();
+            let share = progress.borrow().share;
             self.volume.report(self.shared, self.task, per_cent(share));
-            if !self.volume.is_claimed && position < self.disk.size {
-                allocation::check_room(&self.shared.map(), self.volume.id, position)?;
-            }
             sleep(PROGRESS_INTERVAL).await;
         }
     }

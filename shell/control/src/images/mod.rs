@@ -338,6 +338,6 @@ async fn copy_image(
 ) -> Result<(), TaskFailure> {
     match &image.reader {
         Reader::Qemu { medium, .. } => Ok(convert(shared, task, medium, image.format(), volume).await?),
-        Reader::Own { disk, .. } => LayeredCopy { shared, task, disk, volume }.run().await,
+        Reader::Own { disk, .. } => Ok(LayeredCopy { shared, task, disk, volume }.run().await?),
     }
 }

@@ -45,6 +45,8 @@ pub struct Described<'a> {
     description: Description,
     task: TaskId,
     identity: u64,
+    /// The identity as version 0.1 has recorded it.
+    named_identity: u64,
 }
 
 /// A disk with the name of its file.
@@ -80,9 +82,12 @@ impl<'a> Described<'a> {
             _ => &path,
         });
         let paths = std::collections::BTreeSet::from_iter(paths);
-        let identity = digest(&(paths, position, &found.name, description.uuid));
+        let named_identity = digest(&(&paths, position, &found.name, description.uuid));
+        // A VM on a datastore stays the same if it is renamed.
+        let is_on_datastore = description.format == Format::Vmx;
+        let identity = if is_on_datastore { digest(&(&paths, description.uuid)) } else { named_identity };
         description.leave_out(&candidate.without);
-        Ok(Self { source, candidate, package, description, task, identity })
+        Ok(Self { source, candidate, package, description, task, identity, named_identity })
     }
 
     /// Returns the name of the VM that an earlier import has made from this source VM. A request that gives a different
@@ -99,6 +104,13 @@ impl<'a> Described<'a> {
                 .hint(format!("`holdfast task wait {task}` follows that task")));
         }
 
+        if map.rollback_of(vm).is_some() {
+            let what = format!(
+                "it was imported as {name}, whose disks are being changed, or were left half changed"
+            );
+            return Err(ApiError::new(ErrorKind::Conflict, what)
+                .hint(format!("`holdfast vm show {name}` tells more")));
+        }
         if let Some(error) = self.sign_of_use().await? {
             let hint = format!(
                 "it was imported as {name} already, and has the same addresses; leave it out with `except`, and run only one of them"
@@ -121,10 +133,9 @@ impl<'a> Described<'a> {
 
     fn earlier_import<'m>(&self, map: &'m ClusterMap) -> Option<(&'m Vm, ImportOrigin)> {
         let given = self.candidate.given_name.as_ref();
-        let earlier =
-            map.real_vms().filter(|vm| given.is_none_or(|name| *name == vm.name)).filter_map(|vm| {
-                Some((&**vm, vm.imported_from.filter(|origin| origin.identity == self.identity)?))
-            });
+        let is_same = |origin: &ImportOrigin| [self.identity, self.named_identity].contains(&origin.identity);
+        let named = map.real_vms().filter(|vm| given.is_none_or(|name| *name == vm.name));
+        let earlier = named.filter_map(|vm| Some((&**vm, vm.imported_from.filter(is_same)?)));
         earlier.max_by_key(|(vm, _)| vm.id)
     }
 
@@ -141,6 +152,12 @@ impl<'a> Described<'a> {
         let plan = self.plan(map, row);
         let mut request = creation(&self.source.request, &plan);
         row.obstacles.extend(self.candidate.ambiguity.clone());
+
+        // New volumes are placed like those of the earlier run.
+        if let Some(first) = earlier.and_then(|vm| map.volumes.get(&vm.spec.own_volumes().next()?)) {
+            request.pool.get_or_insert_with(|| first.pool.clone());
+            request.copies.get_or_insert(first.copies);
+        }
 
         let in_use = self.sign_of_use().await?;
         let reach = self.reach(in_use.is_some())?;
@@ -212,6 +229,7 @@ impl<'a> Described<'a> {
                 disk.source = Some(name.clone());
                 disk.size = Some(size);
                 row.read_bytes = row.read_bytes.saturating_add(read_bytes);
+                row.changed.extend(other_folders(&planned.label, &image));
                 row.changed.extend(grown_disk(&planned.label, image.info().size, size));
                 Ok(Some((name, image)))
             };
@@ -346,6 +364,15 @@ fn volume_size(name: &str, image: &ImageFile, stated: Option<u64>) -> Result<u64
     Err(invalid(what).hint(format!(
         "export it again; if this is the right disk, correct its capacity in the OVF file to {size} bytes"
     )))
+}
+
+/// Returns a sentence for the report if the disk with this `label` has files outside the folder of its VM.
+fn other_folders(label: &str, image: &ImageFile) -> Option<String> {
+    let files = image.files();
+    let elsewhere = files.iter().filter(|name| name.contains('/'));
+    let folders = std::collections::BTreeSet::from_iter(elsewhere.map(|name| split(name).0));
+    let text = format!("The disk {label} gets a copy of its files in {}.", name_some(&folders, MAX_NAMES));
+    (!folders.is_empty()).then(|| holdfast_import::printable(&text))
 }
 
 /// Adds the ways out that an import has to the refusal of the disk with this `label`.

@@ -175,6 +175,18 @@ impl Spread {
     }
 }
 
+/// Fails for a path to anything but the descriptor of a disk. It could make any file of the source a part of the guest.
+fn check_may_lead_away(reference: &Reference, by: Referrer<'_>) -> Result<(), ApiError> {
+    let names_descriptor = !matches!(by, Referrer::ExtentOf(_)) && names::is_vmdk(reference.file());
+    if reference.folder().is_none() || names_descriptor {
+        return Ok(());
+    }
+    let what =
+        format!("{} takes data from {:?}, which is no disk", by.file().unwrap_or("it"), reference.as_str());
+    Err(invalid(printable(&what))
+        .hint("VMware writes no such path; if you trust it, move that file into the same folder, and name it without a path"))
+}
+
 impl Folder for Spread {
     fn list(&self) -> BoxFuture<'_, Result<Vec<Entry>, ApiError>> {
         Box::pin(async {
@@ -211,6 +223,7 @@ impl Folder for Spread {
     fn follow<'a>(&'a self, path: &'a str, by: Referrer<'a>) -> BoxFuture<'a, Result<String, ApiError>> {
         Box::pin(async move {
             let reference = Reference::new(path).map_err(refused)?;
+            check_may_lead_away(&reference, by)?;
             let from = by.file().map_or(self.home_path.as_str(), |file| self.split(file).0);
             let name = self.name(&self.reach(&reference, from).await?, reference.file());
             self.note_use(&name, &reference, by)?;

@@ -179,7 +179,7 @@ fn summary(vms: &[ImportedVm]) -> Option<String> {
         lines.push(format!("Nothing was imported. Without --dry-run, the import reads {bytes}{time}."));
     }
     if !in_state(ImportState::Unprepared).is_empty() {
-        lines.push("The copy of an unprepared guest is kept. Repeat the command before you start it.".into());
+        lines.push("An unprepared guest may not boot. Repeat the command before you start it.".into());
     }
     if let Some(first) = imported.first() {
         let name = if imported.len() == 1 { &first.name } else { "NAME" };
@@ -187,9 +187,8 @@ fn summary(vms: &[ImportedVm]) -> Option<String> {
             .push(format!("Nothing was started. Keep the original off, and run `holdfast vm start {name}`."));
     }
     if !in_state(ImportState::AwaitsLastRun).is_empty() {
-        let next =
-            "Keep the snapshots. To finish, shut the original down, and repeat the command without --warm.";
-        lines.push(format!("The copy cannot start yet. {next}"));
+        let next = "Keep its snapshots. To finish it, shut its original down, and import it without --warm.";
+        lines.push(format!("A VM that awaits its last run cannot start. {next}"));
     }
     (!lines.is_empty()).then(|| lines.join("\n"))
 }

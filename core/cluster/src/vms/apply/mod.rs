@@ -228,8 +228,8 @@ pub(crate) fn set_desired_state(
     now: UnixSeconds,
 ) -> Outcome {
     let vm = find(map, id)?;
-    if wanted == DesiredState::Running && vm.awaits_last_run() {
-        return Err(vm.unfinished_error());
+    if wanted == DesiredState::Running {
+        map.check_import_is_over(vm)?;
     }
     // Turn a shutdown request into `Stopped` if the VM is not running, because there is no guest to shut
     // down.

@@ -91,6 +91,8 @@ pub(crate) fn resize(map: &mut ClusterMap, volume: VolumeId, size: u64) -> Outco
         return Ok((SingleResult::Done, Changed::No));
     }
     crate::images::check_not_of_template(map, volume)?;
+    // The next run of an import would not recognise a volume of another size.
+    map.vm_with_disk(volume).map_or(Ok(()), |vm| map.check_import_is_over(vm))?;
 
     let have = segment_count(v.size);
     let copies = v.copies;

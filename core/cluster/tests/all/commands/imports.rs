@@ -63,13 +63,13 @@ fn after_warm_run() -> (ClusterMap, ImportRun) {
 
 /// Each case has the end of a run, and whether a first run then keeps its VM. A later run always does.
 #[test]
-fn only_a_cancellation_or_a_faulty_source_undoes_a_run_and_only_a_first_one() {
+fn only_a_cancellation_undoes_a_run_and_only_a_first_one() {
     type End = fn(Run) -> Command;
     let cases: [(End, bool); 6] = [
         (|run| fail(run.import, "host-lost"), true),
         (|run| fail(run.copy, "host-lost"), true),
         (|run| fail(run.copy, "no-space"), true),
-        (|run| fail(run.copy, SOURCE_INVALID), false),
+        (|run| fail(run.copy, "disk-refused"), true),
         (|run| Command::Task(TaskCommand::Cancel { task: run.import, now: NOW }), false),
         (|run| Command::Task(TaskCommand::Cancel { task: run.copy, now: NOW }), false),
     ];
@@ -99,9 +99,12 @@ fn an_unfinished_vm_starts_only_after_its_last_run() {
     let (mut map, last) = after_warm_run();
     assert!(refused(&mut map, want(DesiredState::Running)).contains("is unfinished"));
     refused(&mut map, start(1, None, 1));
+    let resize = Command::Volume(VolumeCommand::Resize { volume: VOLUME, size: 2 << 30 });
+    assert!(refused(&mut map, resize).contains("is unfinished"));
     let before = map.clone();
 
     let run = begin(&mut map, last);
+    assert!(refused(&mut map, want(DesiredState::Running)).contains("still being created"));
     assert_eq!(Vec::from_iter(map.volumes.keys().map(|id| id.0)), [1, 3]);
     assert_eq!((map.vms[&VM].history, map.last_vm), (before.vms[&VM].history, 1));
     assert!(map.writers[&VOLUME].generation > before.writers[&VOLUME].generation);

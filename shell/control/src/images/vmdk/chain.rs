@@ -150,6 +150,9 @@ impl Files {
                 self.layer(&file, &descriptor, is_opened, &mut used).await?,
             ));
             let Some(parent) = &descriptor.parent else { break };
+            if layers.len() == holdfast_cluster::MAX_DISK_LAYERS {
+                return Err(refused(name, DiskError::Unsupported("a disk with more than 255 snapshots")));
+            }
             let parent = self.follow(&parent.file, Referrer::ParentOf(&file.name), &mut used).await?;
             used.add_once(&parent)?;
             let older = self.descriptor(&parent).await?;

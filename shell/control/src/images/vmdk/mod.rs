@@ -13,7 +13,7 @@ pub(super) use writer::Writer;
 
 use super::folder::Entry;
 use crate::system::path_job::refused;
-use extent::Extent;
+use extent::{Extent, TOO_LARGE};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::Checkpoint;
@@ -29,6 +29,9 @@ use tokio::sync::{OnceCell, oneshot, watch};
 const CHUNK: u64 = EXTENT_BYTES as u64;
 /// A chunk of a snapshot may have only a few small blocks, so many are needed to cover the round trips.
 const CHUNKS_IN_FLIGHT: usize = 64;
+/// Limit for the bitmaps of a disk's surveys, in words that take about 32 bytes each. It holds ESXi's 32 snapshots of
+/// 2 TiB, however scattered their changes are.
+const MAX_SURVEY_WORDS: usize = 4 << 20;
 
 /// A set of chunks, as the words of a bitmap that are not zero.
 #[derive(Default)]
@@ -45,17 +48,26 @@ impl Chunks {
         }
     }
 
-    /// Adds the chunks of `other` from the byte `start`, which begins a chunk.
+    /// Returns the words of the bitmap without the chunks before the byte `start`, which begins a chunk.
+    fn words_from(&self, start: u64) -> impl Iterator<Item = (u64, u64)> {
+        let first = start / CHUNK;
+        let mask = move |index| if index == first / 64 { u64::MAX << (first % 64) } else { u64::MAX };
+        self.0.range(first / 64..).map(move |(&index, &word)| (index, word & mask(index)))
+    }
+
     fn add_from(&mut self, other: &Self, start: u64) {
-        other.starts_from(start).for_each(|start| self.add(start..start + CHUNK));
+        other.words_from(start).for_each(|(index, word)| *self.0.entry(index).or_default() |= word);
+    }
+
+    fn count_from(&self, start: u64) -> u64 {
+        self.words_from(start).map(|(_, word)| u64::from(word.count_ones())).sum()
     }
 
     /// Returns the first byte of each chunk that begins at `first` or later.
     fn starts_from(&self, first: u64) -> impl Iterator<Item = u64> {
-        let all = self.0.iter().flat_map(|(&index, &word)| {
+        self.words_from(first).flat_map(|(index, word)| {
             (0..64).filter(move |bit| (word >> bit) & 1 == 1).map(move |bit| (index * 64 + bit) * CHUNK)
-        });
-        all.skip_while(move |start| *start < first)
+        })
     }
 
     /// Returns the chunks as ascending ranges of a disk of `size` bytes.
@@ -101,6 +113,12 @@ struct Survey {
     changed: Chunks,
 }
 
+impl Survey {
+    fn words(&self) -> usize {
+        self.stored.0.len() + self.listed.0.len() + self.changed.0.len()
+    }
+}
+
 /// The rest of the copy of a layer.
 #[derive(Clone, Copy)]
 pub(super) struct Step {
@@ -130,6 +148,8 @@ pub(super) struct StepProgress {
 /// A disk whose files belong together.
 pub(super) struct Disk {
     folder: Files,
+    /// The file that describes the newest layer.
+    name: String,
     /// The files of the disk, as they were before the check.
     pub(super) files: Vec<Entry>,
     /// The base, and then each snapshot.
@@ -150,7 +170,7 @@ impl Disk {
         aside(move || async move {
             let (layers, files) = folder.chain(&name, named, reach).await?;
             let size = layers.iter().flat_map(|layer| &layer.extents).last().map_or(0, |it| it.range.end);
-            Ok(Arc::new(Self { folder, files, layers, reach, size }))
+            Ok(Arc::new(Self { folder, name, files, layers, reach, size }))
         })
         .await
     }
@@ -174,7 +194,7 @@ impl Disk {
     /// Returns the steps that follow `copied`, and checks the tables of their layers.
     pub(super) async fn steps(self: &Arc<Self>, copied: &Checkpoint) -> Result<Vec<Step>, ApiError> {
         if !copied.continues_in(&self.digests()) {
-            return Err(refused(self.files.first().map_or("the disk", |it| &it.name), DiskError::Changed));
+            return Err(refused(&self.name, DiskError::Changed));
         }
 
         let disk = self.clone();
@@ -184,8 +204,8 @@ impl Disk {
             for layer in 0..disk.copied_layers().len() {
                 let Some(start) = copied.start_of(layer, disk.size) else { continue };
                 let survey = disk.survey(layer).await?;
-                let all = survey.stored.starts_from(0).count().max(1) as u128;
-                let rest = survey.stored.starts_from(start).count() as u128;
+                let all = u128::from(survey.stored.count_from(0).max(1));
+                let rest = u128::from(survey.stored.count_from(start));
                 let read_bytes = (u128::from(survey.read_bytes) * rest / all) as u64;
                 steps.push(Step { layer, start, read_bytes });
             }
@@ -197,9 +217,13 @@ impl Disk {
     async fn survey(&self, layer: usize) -> Result<&Survey, ApiError> {
         let layer = &self.layers[layer];
         let read = async {
+            let taken: usize = self.layers.iter().filter_map(|it| it.survey.get()).map(Survey::words).sum();
             let mut survey = Survey::default();
             for extent in &layer.extents {
                 extent.survey(&self.folder, &mut survey).await?;
+                if taken + survey.words() > MAX_SURVEY_WORDS {
+                    return Err(refused(&self.name, TOO_LARGE));
+                }
             }
             Ok(survey)
         };
@@ -237,7 +261,7 @@ impl Disk {
             let survey = self.survey(step.layer).await?;
             // Below the base, the volume reads as zeros already.
             let chunks = if step.layer == 0 { &survey.stored } else { &survey.changed };
-            let total = chunks.starts_from(step.start).count() as f64;
+            let total = chunks.count_from(step.start) as f64;
 
             // The results come in order, so that each one shows all earlier chunks to be complete.
             let copies = chunks.starts_from(step.start).map(|start| self.copy_chunk(step, start, &writer));
@@ -318,4 +342,25 @@ fn overlap(a: &Range<u64>, b: &Range<u64>) -> Range<u64> {
 /// Returns the place of `range` in a buffer that begins at `start`.
 fn within(range: &Range<u64>, start: u64) -> Range<usize> {
     (range.start - start) as usize..(range.end - start) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_set_of_chunks_can_be_cut_at_any_chunk() {
+        let mut chunks = Chunks::default();
+        chunks.add(CHUNK - 1..2 * CHUNK);
+        chunks.add(63 * CHUNK..65 * CHUNK + 1);
+        let all = [0, 1, 63, 64, 65];
+
+        for first in 0..70 {
+            let expected = Vec::from_iter(all.into_iter().filter(|it| *it >= first).map(|it| it * CHUNK));
+            let mut rest = Chunks::default();
+            rest.add_from(&chunks, first * CHUNK);
+            assert_eq!(Vec::from_iter(rest.starts_from(0)), expected);
+            assert_eq!(chunks.count_from(first * CHUNK), expected.len() as u64);
+        }
+    }
 }

@@ -22,12 +22,21 @@ pub(in crate::images) struct Writer {
     vms_dir: PathBuf,
     export: String,
     turns: Semaphore,
+    /// The number of chunks with data that may still be written, or `None` if the space for all is claimed.
+    pub(in crate::images) allowance: Option<Semaphore>,
     idle: Mutex<Vec<Nbd>>,
 }
 
 impl Writer {
-    pub(in crate::images) fn new(vms_dir: PathBuf, export: String) -> Arc<Self> {
-        Arc::new(Self { vms_dir, export, turns: Semaphore::new(CONNECTIONS), idle: Mutex::default() })
+    pub(in crate::images) fn new(vms_dir: PathBuf, export: String, is_claimed: bool) -> Arc<Self> {
+        let allowance = (!is_claimed).then(|| Semaphore::new(0));
+        Arc::new(Self {
+            vms_dir,
+            export,
+            allowance,
+            turns: Semaphore::new(CONNECTIONS),
+            idle: Mutex::default(),
+        })
     }
 
     /// Writes the `parts` of a chunk whose `data` begins at the byte `start`. They are durable afterwards. Zeros are
@@ -39,6 +48,15 @@ impl Writer {
         parts: Vec<Range<u64>>,
         is_over_data: bool,
     ) -> Result<(), ApiError> {
+        let has_data = |part: &Range<u64>| {
+            data[within(part, start)].chunks(ZEROS.len()).any(|it| !ZEROS.starts_with(it))
+        };
+        if let Some(allowance) = self.allowance.as_ref().filter(|_| parts.iter().any(has_data))
+            && let Ok(permit) = allowance.acquire().await
+        {
+            permit.forget();
+        }
+
         let _turn = self.turns.acquire().await;
         let writer = self.clone();
         let write = move || {

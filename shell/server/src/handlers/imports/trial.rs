@@ -68,6 +68,7 @@ impl Trial<'_> {
             let error = match result {
                 Ok(Created { map, warnings }) => {
                     row.warnings.extend(warnings);
+                    row.warnings.extend(self.other_hardware(&map).filter(|_| row.obstacles.is_empty()));
                     return Some(map);
                 }
                 Err(error) => error,
@@ -117,6 +118,18 @@ impl Trial<'_> {
         Ok(Created { map: trial.newest_map().await, warnings: task.warnings })
     }
 
+    /// Returns a warning if the VM in `after` differs from the unfinished one that it replaces, as after a forgotten option.
+    fn other_hardware(&self, after: &ClusterMap) -> Option<String> {
+        let (id, _) = self.vm.run.as_ref()?.continues?;
+        let differences = self.map.vms.get(&id)?.spec.differences_from(&after.vms.get(&id)?.spec);
+        (!differences.is_empty()).then(|| {
+            format!(
+                "These differ from the earlier run: {}. Unless the original has changed, give the same options as then.",
+                differences.join(", ")
+            )
+        })
+    }
+
     fn with_hint(&self, error: ApiError) -> ApiError {
         if &*error.code == NO_SPACE && self.follows_planned_vms {
             return error.hint(
@@ -126,13 +139,17 @@ impl Trial<'_> {
 
         let request = &self.vm.request;
         let continued = self.vm.run.as_ref().and_then(|run| run.continues).map(|(vm, _)| vm);
-        let mut others =
-            self.map.vms.values().filter(|vm| vm.paused_import().is_some() && Some(vm.id) != continued);
         let has_uuid = |uuid| request.uuid == Some(holdfast_vm::uuid_text(uuid));
-        match others.find(|vm| vm.name == request.name || has_uuid(vm.uuid)) {
-            Some(other) if error.kind == ErrorKind::Conflict => error.hint(format!(
+        let mut rivals = self.map.vms.values().filter(|vm| vm.name == request.name || has_uuid(vm.uuid));
+        let rival = rivals.find(|vm| error.kind == ErrorKind::Conflict && Some(vm.id) != continued);
+        match rival {
+            Some(other) if other.paused_import().is_some() => error.hint(format!(
                 "{0} is unfinished; to continue it, import from the same source and path as before, without another \
                  `name`; `holdfast vm rm {0}` discards it",
+                other.name
+            )),
+            Some(other) if self.map.rollback_of(other).is_some_and(|it| it.task.is_none()) => error.hint(format!(
+                "the disks of {0} are half written; if they are from an earlier import, run `holdfast vm rm {0}`",
                 other.name
             )),
             _ => with_import_hint(error),
