@@ -124,7 +124,9 @@ pub fn view(prior: &Value, vm: Value, cloud_init: Value) -> Value {
 /// Makes a refreshed state differ from any configuration that the cluster has not reached. `view` is from [`view`].
 pub fn mark_differences(state: &mut Value, view: &Value) {
     // A guest that ignores a shutdown fits neither value.
-    if view["should_run"] != true && !matches!(view["state"].as_str(), Some("stopped" | "creating" | "unfinished")) {
+    if view["should_run"] != true
+        && !matches!(view["state"].as_str(), Some("stopped" | "creating" | "unfinished"))
+    {
         state["running"] = Value::Null;
     }
 
