@@ -2,11 +2,12 @@
 import { signal } from "@preact/signals";
 import type { Creation } from "../actions.js";
 import { callApi } from "../api.js";
-import { type Field, type Values, openDialog } from "../dialog.js";
+import { type Field, type Values, openDialog, warn } from "../dialog.js";
 import { exactBytes, splitNames } from "../format.js";
 import { go } from "../place.js";
 import { cluster, hostName } from "../store.js";
 import type { ImportVms, SourceKeys, Task } from "../types.js";
+import { beginOvaUpload } from "../upload.js";
 import { busField, modelField } from "../vm-settings.js";
 import { copies, poolField, withNumbers } from "./shared.js";
 
@@ -15,9 +16,25 @@ export const draft = signal<{ task: number; request: ImportVms; isPlan: boolean;
 
 /** Starts a dry run, and opens its page. `ticks` has the rows that the user has selected or deselected. */
 export async function checkImport(request: ImportVms, ticks = {}) {
+  go(await beginPlan(request, ticks));
+}
+
+/** Starts a dry run, and returns the path of its page. */
+async function beginPlan(request: ImportVms, ticks = {}) {
   const { id } = await callApi<Task>("POST", "/import-plans", request);
   draft.value = { task: id, request, isPlan: true, ticks };
-  go(`/imports/${id}`);
+  return `/imports/${id}`;
+}
+
+/** Uploads an OVA, and then plans its import. A user who has gone on to other work gets a link instead of the page. */
+function uploadAndCheck(file: File, request: ImportVms) {
+  if (!/\.ova$/i.test(file.name)) throw new Error(`${file.name} is not an OVA. Put other files into an allowed folder of a host.`);
+  const begunAt = location.href;
+  return beginOvaUpload(file, async (upload) => {
+    const page = await beginPlan({ ...request, source: file.name, upload });
+    if (location.href === begunAt && !document.querySelector("dialog[open]")) go(page);
+    else warn([`${file.name} has arrived. To import it, open the report of its dry run in the list of tasks within an hour.`]);
+  });
 }
 
 /** Asks for the login after the user has compared the host's key, so that an impostor gets no password. */
@@ -56,7 +73,8 @@ function fields(old: ImportVms): Field[] {
   ];
   const hint = <>An ESXi host, like <code>esxi://root@esx1/datastore1</code>. Or an OVA, OVF, VMX or libvirt XML file, or a folder, on {hostName(cluster.value?.answered_by)}, below paths.allowed of its holdfast.toml.</>;
   return [
-    { name: "source", label: "Source", required: true, hint, value: old.source },
+    { name: "source", label: "Source", hint, value: old.source },
+    { name: "file", label: "Or upload an OVA from this computer", kind: "file" },
     { name: "tags", label: "Tags", hint: "optional, like wave1", value: old.tags?.join(", ") },
     { name: "warm", label: "Warm run: copy the data below a vSphere snapshot while the VMs run", kind: "check", hint: "A later import without this copies only the rest.", value: old.warm },
     { name: "prepare", label: "Add virtio drivers to the guests with virt-v2v, after a snapshot", kind: "check", value: old.prepare },
@@ -69,12 +87,16 @@ export const openImport = (old: ImportVms = {}) =>
   openDialog({
     title: "Import VMs", about: "You see what was found before anything is imported. The source is never changed.",
     fields: fields(old), verb: "Continue",
-    act: ({ memory, tags, datastores, ...values }: Values) => {
-      const kept = values.source === old.source ? { names: old.names, networks: old.networks, without: old.without, fingerprint: old.fingerprint } : {};
+    act: ({ memory, tags, datastores, file, ...values }: Values) => {
+      const kept = values.source === old.source ? { names: old.names, networks: old.networks, without: old.without, upload: old.upload, fingerprint: old.fingerprint } : {};
       const request: ImportVms = { ...kept, ...withNumbers(values, "copies"), tags: splitNames(tags), settings: { memory: memory as number } };
       const pairs = ((datastores ?? []) as string[]).map((line) => line.split("="));
       if (pairs.length > 0) request.datastores = Object.fromEntries(pairs.map(([datastore, ...folder]) => [datastore, folder.join("=")]));
-      return request.source?.startsWith("esxi://") ? openLogin(request) : checkImport(request);
+
+      const ova = file as File;
+      if (ova.name) return uploadAndCheck(ova, request);
+      if (!request.source) throw new Error("Name a source, or choose an OVA to upload.");
+      return request.source.startsWith("esxi://") ? openLogin(request) : checkImport(request);
     },
   });
 

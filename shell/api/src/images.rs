@@ -125,6 +125,9 @@ pub struct ChangeImage {
 pub struct BeginUpload {
     /// Length of the file in bytes.
     pub size: u64,
+    /// True if the file is an OVA, which an import then names as its `upload`. It becomes no image, so only `source` counts.
+    #[serde(default, skip_serializing_if = "crate::defaults::is_unset")]
+    pub for_import: bool,
     #[serde(flatten)]
     pub image: AddImage,
 }

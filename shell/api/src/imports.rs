@@ -20,6 +20,9 @@ pub struct ImportVms {
     pub source: String,
     /// The output of `virsh dumpxml`. With it, `source` is only a name for messages.
     pub xml: Option<String>,
+    /// The ID of a complete upload of an OVA to this host. With it, `source` is only the name of that file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upload: Option<String>,
     /// The fingerprint of one of the ESXi host's SSH keys, as `SHA256:...`.
     pub fingerprint: Option<String>,
     /// The password for SSH. It is not stored.

@@ -666,8 +666,47 @@ fn the_console_imports_the_chosen_vms_with_their_new_names_and_networks() {
     browser.open(page.as_str().expect("it is a URL"));
     browser.wait_text(&["1 imported", "SRV-ERP", "New import…"]);
 
+    import_uploaded_ova(&mut browser, &cluster);
+    browser.open(page.as_str().expect("it is a URL"));
+    browser.wait_text(&["1 imported", "SRV-ERP"]);
+
     // A failed request leaves the table in place.
     cluster.kill(1);
     browser.wait_text(&["the host does not answer", "1 imported", "SRV-ERP"]);
     assert_same_origin(&browser, &cluster, 1);
+}
+
+/// The OVA lies in no allowed folder. Its one disk has 4 KiB of the letter y.
+fn import_uploaded_ova(browser: &mut Browser, cluster: &Cluster) {
+    let ovf = r#"<Envelope xmlns="http://schemas.dmtf.org/ovf/envelope/1">
+        <References><File id="f" href="disk.vmdk"/></References><DiskSection><Disk diskId="d" fileRef="f"/></DiskSection>
+        <VirtualSystem id="Shop"><VirtualHardwareSection>
+        <Item><ResourceType>4</ResourceType><VirtualQuantity>128</VirtualQuantity></Item>
+        <Item><ResourceType>20</ResourceType><InstanceID>3</InstanceID></Item>
+        <Item><ResourceType>17</ResourceType><Parent>3</Parent><HostResource>ovf:/disk/d</HostResource></Item>
+        </VirtualHardwareSection></VirtualSystem></Envelope>"#;
+    let folder = cluster.folder().display();
+    std::fs::write(cluster.folder().join("shop.ovf"), ovf).unwrap();
+    let pack = format!(
+        "cd {folder}; printf %4096s | tr ' ' y >raw; qemu-img convert -f raw -O vmdk -o subformat=streamOptimized raw disk.vmdk
+         tar c shop.ovf disk.vmdk | base64 -w0"
+    );
+    let ova = holdfast_tests::succeed("sh", &["-ec", &pack]);
+
+    click(browser, "main", "New import…");
+    browser.wait_text(&["Or upload an OVA"]);
+    browser.evaluate(&format!(
+        "{{ const chosen = new DataTransfer();
+            chosen.items.add(new File([Uint8Array.from(atob('{ova}'), (it) => it.charCodeAt(0))], 'shop.ova'));
+            document.querySelector('dialog [name=file]').files = chosen.files; true }}"
+    ));
+    click(browser, "dialog[open]", "Continue");
+    click(browser, "main", "Import 1 VM");
+    browser.wait_text(&["1 imported. Nothing was started", "shop.ova"]);
+
+    let export = format!("nbd://{}/shop", cluster.address(1));
+    holdfast_tests::succeed(
+        "qemu-img",
+        &["compare", "-f", "raw", "-F", "raw", &format!("{folder}/raw"), &export],
+    );
 }

@@ -42,8 +42,13 @@ pub(super) async fn run(client: &Client, image: AddImage, quiet: bool) -> Result
     let path = PathBuf::from(image.source.clone().unwrap_or_default());
     let (size, file) = open(&path).map_err(|source| Failure::File { path: path.clone(), source })?;
     let source = path.file_name().map(|name| name.to_string_lossy().into_owned());
-    let upload =
-        client.send(&BEGIN_UPLOAD, (), &BeginUpload { size, image: AddImage { source, ..image } }).await?;
+    let upload = client
+        .send(
+            &BEGIN_UPLOAD,
+            (),
+            &BeginUpload { size, for_import: false, image: AddImage { source, ..image } },
+        )
+        .await?;
     let bar = output::progress(size, quiet).with_message("upload");
     let mut transfer = Transfer { client, path, file, upload, progressed: Instant::now(), bar };
     let task = tokio::select! {

@@ -139,6 +139,7 @@ impl Import {
         Ok(ImportVms {
             xml: local_xml(&path).map_err(|source| Failure::File { path, source })?,
             source: value::absolute_source(self.source)?,
+            upload: None,
             fingerprint: self.fingerprint,
             password,
             ssh_key: value::read_secret(self.ssh_key.as_deref())?,

@@ -40,7 +40,7 @@ impl LocalFolder {
     }
 
     /// Returns a folder that has only `file`.
-    pub(super) async fn of_file(name: &str, file: &HeldFile) -> Result<Self, ApiError> {
+    pub(crate) async fn of_file(name: &str, file: &HeldFile) -> Result<Self, ApiError> {
         Self::start(name, Root::File { path: file.opened.path.clone(), name: name.into() }).await
     }
 

@@ -21,6 +21,8 @@ use tokio::sync::Notify;
 
 /// Time without new data after which an upload counts as abandoned.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The same for an OVA, whose plan the operator reads before the import. Each plan and import begins this time anew.
+const IMPORT_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 const MAX_UPLOADS: usize = 32;
 /// Amount of data between two flushes. A large backlog would delay the control plane's database on the same disk.
 const FLUSH_BYTES: u64 = 16 << 20;
@@ -39,7 +41,8 @@ struct Entry {
 struct PartialFile {
     path: PathBuf,
     file: File,
-    image: AddImage,
+    /// The image to create, or `None` for an OVA.
+    image: Option<AddImage>,
     upload: Upload,
 }
 
@@ -48,9 +51,11 @@ impl Uploads {
     pub async fn begin(&self, folder: &Path, request: BeginUpload) -> Result<Upload, ApiError> {
         let id = format!("{:032x}", crate::disks::new_disk::random_u128());
         let path = folder.join(format!("upload-{id}.{TEMPORARY}"));
-        let idle_timeout_ms = IDLE_TIMEOUT.as_millis() as u64;
+        let idle_timeout = if request.for_import { IMPORT_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+        let idle_timeout_ms = idle_timeout.as_millis() as u64;
         let upload = Upload { id: id.clone(), size: request.size, received: 0, idle_timeout_ms };
-        let file = blocking(move || PartialFile::create(path, request.image, upload)).await?;
+        let image = (!request.for_import).then_some(request.image);
+        let file = blocking(move || PartialFile::create(path, image, upload)).await?;
         let upload = file.upload.clone();
         let mut all = self.0.lock();
         if all.len() >= MAX_UPLOADS {
@@ -61,7 +66,7 @@ impl Uploads {
         all.insert(id.clone(), entry.clone());
         let uploads = self.clone();
         tokio::spawn(async move {
-            while tokio::time::timeout(IDLE_TIMEOUT, entry.written.notified()).await.is_ok() {}
+            while tokio::time::timeout(idle_timeout, entry.written.notified()).await.is_ok() {}
             uploads.remove(&id).await;
         });
         Ok(upload)
@@ -85,6 +90,18 @@ impl Uploads {
 
     /// Returns the requested image and the path of its file. Fails unless all bytes have arrived.
     pub async fn complete_file(&self, id: &str) -> Result<(AddImage, PathBuf), ApiError> {
+        let (image, path) = self.complete(id).await?;
+        let is_ova = ApiError::new(ErrorKind::Conflict, "this upload is an OVA").hint("name it in an import");
+        Ok((image.ok_or(is_ova)?, path))
+    }
+
+    /// Returns the path of a complete upload that an import reads, and postpones its deletion.
+    pub async fn file_for_import(&self, id: &str) -> Result<PathBuf, ApiError> {
+        self.find(id)?.written.notify_one();
+        Ok(self.complete(id).await?.1)
+    }
+
+    async fn complete(&self, id: &str) -> Result<(Option<AddImage>, PathBuf), ApiError> {
         let Upload { size, received, .. } = self.show(id).await?;
         if received < size {
             let what = format!("only {received} of the upload's {size} bytes have arrived");
@@ -111,7 +128,7 @@ impl Uploads {
 }
 
 impl PartialFile {
-    fn create(path: PathBuf, image: AddImage, upload: Upload) -> Result<Self, ApiError> {
+    fn create(path: PathBuf, image: Option<AddImage>, upload: Upload) -> Result<Self, ApiError> {
         check_room("upload", &path, upload.size).map_err(refused)?;
         let file =
             File::options().write(true).create_new(true).mode(0o600).open(&path).map_err(not_stored)?;
@@ -127,9 +144,9 @@ impl PartialFile {
             );
             return Err(ApiError::new(ErrorKind::Invalid, what).hint("upload the file again"));
         }
-        if offset == 0 {
+        if let Some(image) = self.image.as_ref().filter(|_| offset == 0) {
             // Nobody should wait for hours to learn that the file is an archive.
-            check_not_foreign(self.image.source.as_deref().unwrap_or_default(), data)?;
+            check_not_foreign(image.source.as_deref().unwrap_or_default(), data)?;
         }
         // Other uploads and programs use the same file system.
         check_room("upload", &self.path, size - received).map_err(refused)?;
@@ -166,7 +183,7 @@ fn unknown() -> ApiError {
         ErrorKind::NotFound,
         "this host does not have the upload; it has ended, or the daemon has restarted",
     )
-    .hint("upload the file again, unless the image exists")
+    .hint("upload the file again, unless its image or its VMs exist")
 }
 
 #[cfg(test)]
@@ -174,7 +191,10 @@ mod tests {
     use super::*;
 
     async fn begin(uploads: &Uploads, folder: &Path, size: u64) -> Result<String, ApiError> {
-        Ok(uploads.begin(folder, BeginUpload { size, image: AddImage::default() }).await?.id)
+        Ok(uploads
+            .begin(folder, BeginUpload { size, for_import: false, image: AddImage::default() })
+            .await?
+            .id)
     }
 
     fn is_empty(folder: &Path) -> bool {

@@ -1,15 +1,20 @@
-//! The machine from which an import reads: this host, or an ESXi host.
+//! The machine from which an import reads: this host, or an ESXi host. An upload is a file of this host.
 
 use super::esxi::{DATASTORES, Esxi};
 use super::ssh::Login;
-use super::{LiveReport, invalid};
+use super::{LiveReport, has_extension, invalid};
 use crate::Shared;
 use crate::callers::Caller;
 use crate::images::folder::Folder;
 use crate::images::local_folder::LocalFolder;
+use crate::images::uploads::Uploads;
+use crate::system::path_job::HeldFile;
 use holdfast_api::ApiError;
 use holdfast_api::imports::{ESXI_SCHEME, ImportVms};
 use std::sync::Arc;
+
+/// The folder that stands for an upload in paths. It is never opened.
+const UPLOAD_FOLDER: &str = "/upload";
 
 /// A request, with the means to read what it names.
 #[derive(Clone)]
@@ -19,6 +24,8 @@ pub struct Source {
     /// The request without its secrets.
     pub request: ImportVms,
     pub(super) esxi: Option<Arc<Esxi>>,
+    /// The uploaded OVA. It stays readable after its upload has ended.
+    upload: Option<Arc<HeldFile>>,
 }
 
 impl Source {
@@ -28,9 +35,21 @@ impl Source {
         caller: &Caller,
         request: ImportVms,
         report: &LiveReport,
+        uploads: &Uploads,
     ) -> Result<Self, ApiError> {
         let mut esxi = None;
-        if request.source.starts_with(ESXI_SCHEME) && request.xml.is_none() {
+        let mut upload = None;
+        if let Some(id) = &request.upload {
+            if request.source.contains('/')
+                || !has_extension(&request.source, &["ova"])
+                || request.xml.is_some()
+            {
+                let error = invalid("only an OVA can be uploaded");
+                return Err(error.hint("give the name of its file, which ends with .ova").field("source"));
+            }
+            let path = uploads.file_for_import(id).await?;
+            upload = Some(Arc::new(HeldFile::open(&path.to_string_lossy(), None).await?));
+        } else if request.source.starts_with(ESXI_SCHEME) && request.xml.is_none() {
             esxi = Some(Esxi::new(Login::new(caller, &request).await?, report.clone())?);
         } else if request.source.contains("://") {
             let error = invalid(format!("the source must be a path, or start with {ESXI_SCHEME}"));
@@ -44,13 +63,14 @@ impl Source {
                 .map_err(|error| error.field("source"))?;
         }
         let request = request.without_secrets();
-        Ok(Self { shared: shared.clone(), caller: caller.clone(), request, esxi })
+        Ok(Self { shared: shared.clone(), caller: caller.clone(), request, esxi, upload })
     }
 
     /// Returns the path that the request names.
     pub(super) fn path(&self) -> String {
         match &self.esxi {
             Some(esxi) => format!("{DATASTORES}/{}", esxi.login.address.path),
+            None if self.upload.is_some() => format!("{UPLOAD_FOLDER}/{}", self.request.source),
             None => self.request.source.clone(),
         }
     }
@@ -65,14 +85,16 @@ impl Source {
     pub(super) async fn resolve(&self, path: &str) -> Result<(String, bool), ApiError> {
         match &self.esxi {
             Some(esxi) => esxi.resolve(path).await,
+            None if self.upload.is_some() => Ok((self.path(), false)),
             None => self.shared.config.paths.resolve(&self.caller, path).await,
         }
     }
 
     pub(super) async fn folder(&self, path: &str) -> Result<Arc<dyn Folder>, ApiError> {
-        match &self.esxi {
-            Some(esxi) => Ok(esxi.folder(path)),
-            None => Ok(Arc::new(LocalFolder::open(&self.shared, &self.caller, path).await?)),
+        match (&self.esxi, &self.upload) {
+            (Some(esxi), _) => Ok(esxi.folder(path)),
+            (_, Some(file)) => Ok(Arc::new(LocalFolder::of_file(&self.request.source, file).await?)),
+            _ => Ok(Arc::new(LocalFolder::open(&self.shared, &self.caller, path).await?)),
         }
     }
 }

@@ -102,7 +102,12 @@ impl Context {
         begun
     }
 
-    async fn begin_upload(self, BeginUpload { size, image }: BeginUpload) -> Result<Upload, ApiError> {
+    async fn begin_upload(self, request: BeginUpload) -> Result<Upload, ApiError> {
+        if request.for_import {
+            return self.server.uploads.begin(&self.shared.dir.vms(), request).await;
+        }
+
+        let image = request.image;
         if image.source.is_none() {
             let error = ApiError::new(ErrorKind::Invalid, "the upload has no source");
             return Err(error.field("source").hint("give the name of the file"));
@@ -112,7 +117,7 @@ impl Context {
         // Refuse a name that exists, or a wrong pool, before the client sends anything. The virtual size is still unknown.
         let trial = self.new_image(&image, SourceInfo { size: 1, ..SourceInfo::default() }).await;
         self.simulate(Command::Image(ImageCommand::Create(trial.into()))).await?;
-        self.server.uploads.begin(&self.shared.dir.vms(), BeginUpload { size, image }).await
+        self.server.uploads.begin(&self.shared.dir.vms(), BeginUpload { image, ..request }).await
     }
 
     /// Stores the body as it arrives. If the body breaks off or stalls, the answer says how far the upload has come.

@@ -77,7 +77,7 @@ impl Context {
         }
 
         let report = LiveReport::default();
-        let source = Source::new(&self.shared, self.caller(), request, &report).await?;
+        let source = Source::new(&self.shared, self.caller(), request, &report, &self.server.uploads).await?;
         let verb = if is_plan { "plan the import of" } else { "import" };
         let what = format!("{verb} {}", printable(&source.request.source));
 
