@@ -1,7 +1,7 @@
 // The rehearsals of backups: the fields of a policy, the last boot of a VM, and its screen.
 import type { Action } from "./actions.js";
 import { useAnswer } from "./answer.js";
-import { type Path, callApi, objectPath } from "./api.js";
+import { type Path, objectPath } from "./api.js";
 import { type Field, openDialog } from "./dialog.js";
 import { span, time } from "./format.js";
 import { State, Text } from "./parts.js";
@@ -64,7 +64,7 @@ export const rehearsalActions: Action<BackupStatus>[] = [
       const path = pathOf(status);
       openDialog({
         title: `Last rehearsal of ${status.name}`, about: <Screen path={path} last={status.rehearsals!.last!} />, dismiss: "Close", verb: "Rehearse again",
-        act: () => callApi("POST", path, {}).then(() => startedText(status)),
+        request: () => ["POST", path, {}], done: () => startedText(status),
       });
     },
   },

@@ -1,12 +1,13 @@
 // A VM's place in the start order: the fields of its dialog, and the rows on its page.
 import type { ComponentChildren } from "preact";
 import type { Field, Values } from "./dialog.js";
-import { span, splitNames } from "./format.js";
+import { span } from "./format.js";
+import { namesField, namesOf } from "./names.js";
 import { all } from "./store.js";
 import type { Vm } from "./types.js";
 
 export const startOrderFields = ({ name, start_order: now }: Vm): Field[] => [
-  { name: "after", label: "Start after these VMs", value: now.after.join(", "), hint: "separated by commas; a VM that is switched off holds nothing up" },
+  { ...namesField("after", "Start after these VMs", namesOf("vm").filter((other) => other !== name), now.after), hint: "a VM that is switched off holds nothing up" },
   { name: "wait_seconds", label: "Longest wait, in seconds", kind: "number", value: now.wait_seconds, required: true, hint: `after this time, ${name} starts anyway and raises an alarm` },
   {
     name: "ready", label: "This VM is ready when", kind: "choice", options: [["running", "it runs"], ["agent", "its guest agent answers"]], value: now.ready,
@@ -17,7 +18,7 @@ export const startOrderFields = ({ name, start_order: now }: Vm): Field[] => [
 
 /** Returns only what the user has edited, so that the form does not undo somebody else's change. */
 export const changedStartOrder = ({ start_order: now }: Vm, values: Values): Values =>
-  Object.fromEntries(Object.entries({ ...values, after: splitNames(values.after) }).filter(([name, value]) => String(value) !== String(now[name as keyof typeof now])));
+  Object.fromEntries(Object.entries(values).filter(([name, value]) => String(value) !== String(now[name as keyof typeof now])));
 
 const links = (names: string[]) => names.map((name, at) => <>{at > 0 && ", "}<a href={`/vms/${name}`}>{name}</a></>);
 

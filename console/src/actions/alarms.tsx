@@ -1,6 +1,5 @@
 // The actions on alarms and their notification targets.
 import type { Action, Creation } from "../actions.js";
-import { callApi } from "../api.js";
 import { type Field, openDialog } from "../dialog.js";
 import { Text } from "../parts.js";
 import { go } from "../place.js";
@@ -28,7 +27,7 @@ export const alarmActions: Action<Alarm>[] = [
           { name: "reason", label: "Reason", required: true },
         ],
         verb: "Mute",
-        act: async (values) => void (await callApi("POST", "/mutes", { code: alarm.code, subject: alarm.subject, ...withNumbers(values, "seconds") })),
+        request: (values) => ["POST", "/mutes", { code: alarm.code, subject: alarm.subject, ...withNumbers(values, "seconds") }],
       }),
   },
   { label: "Diagnose", role: "admin", run: (alarm) => go(`/diagnosis?at=${alarm.since_ms}`), fits: (alarm) => alarm.since_ms != null },
@@ -45,7 +44,7 @@ const target = (kind: string, label: string, fields: Field[]): Creation => ({
         { name: "min_severity", label: "Minimum severity", kind: "choice", fallback: DEFAULTS.min_severity, options: ["warning", "critical"] },
       ],
       verb: "Add",
-      act: async ({ name, min_severity, ...via }) => void (await callApi("POST", "/alarm-targets", { name, via: { [kind]: via }, min_severity })),
+      request: ({ name, min_severity, ...via }) => ["POST", "/alarm-targets", { name, via: { [kind]: via }, min_severity }],
     }),
 });
 

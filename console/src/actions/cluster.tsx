@@ -44,7 +44,7 @@ export const clusterCreations: Creation[] = [
           { name: "image", label: "Image", kind: "choice", options: all("image").filter((image) => !image.task).map((image) => image.name), required: true },
           { name: "memory", label: "Memory", kind: "size", fallback: DEFAULTS.memory }, { name: "uefi", label: "Boot with UEFI", kind: "check", isRare: true },
         ],
-        act: (values) => callApi("POST", "/cluster-test", values).then(() => "the results appear on the page Hosts"),
+        request: (values) => ["POST", "/cluster-test", values], done: () => "the results appear on the page Hosts",
       }),
   },
   {
@@ -53,7 +53,7 @@ export const clusterCreations: Creation[] = [
       openDialog({
         title: "Update the CPU baseline", verb: "Update",
         about: "The baseline becomes the best model that all hosts can run now, which may be an older one. Running guests keep their CPU until they are stopped and started.",
-        act: () => callApi("POST", "/cpus/update").then(() => "the baseline is updated"),
+        request: () => ["POST", "/cpus/update"], done: () => "the baseline is updated",
       }),
   },
   {
@@ -119,7 +119,7 @@ export const clusterCreations: Creation[] = [
           name: "takeover_seconds", label: "Seconds", required: true, hint: "longer than your network takes to recover",
           value: String((await callApi<HaStatus>("GET", "/ha")).takeover_seconds),
         }],
-        verb: "Apply", act: async (values) => void (await callApi<HaStatus>("PATCH", "/ha", withNumbers(values, "takeover_seconds"))),
+        verb: "Apply", request: (values) => ["PATCH", "/ha", withNumbers(values, "takeover_seconds")],
       }),
   },
 ];

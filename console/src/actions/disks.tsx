@@ -1,6 +1,6 @@
 // The actions on disks.
 import type { Action, Creation } from "../actions.js";
-import { callApi, dryRun } from "../api.js";
+import { dryRun } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes } from "../format.js";
 import { Icon } from "../icons.js";
@@ -23,7 +23,7 @@ export const diskActions: Action<Disk>[] = [
         title: `Evacuate disk ${disk.path} of ${hostName(disk.host)}?`,
         about: "Each copy is rebuilt on another disk before it is dropped. The disk keeps serving and receives no new copies.",
         plan: async () => diskEvacuationPlan(await dryRun<Disk>("PUT", `/disks/${disk.id}/evacuation`, { on: true })),
-        verb: "Evacuate", act: async () => void (await callApi("PUT", `/disks/${disk.id}/evacuation`, { on: true })),
+        verb: "Evacuate", request: () => ["PUT", `/disks/${disk.id}/evacuation`, { on: true }],
       }),
   },
   {
@@ -52,7 +52,7 @@ export const diskCreations: Creation[] = [
           { name: "size", label: "Size", kind: "size", hint: "only for a file that does not exist yet" },
           ...poolField("choose one"),
         ],
-        verb: "Add", act: async (values) => void (await callApi("POST", "/disks", values)),
+        verb: "Add", request: (values) => ["POST", "/disks", values],
       }),
   },
 ];

@@ -1,8 +1,9 @@
 // The actions on hosts.
 import type { Action, Creation } from "../actions.js";
-import { callApi, dryRun, objectPath } from "../api.js";
+import { dryRun, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { Icon } from "../icons.js";
+import { domainNames } from "../names.js";
 import { Text } from "../parts.js";
 import { hostName } from "../store.js";
 import type { Expulsion, Host, Maintenance, Token } from "../types.js";
@@ -46,7 +47,7 @@ export const hostActions: Action<Host>[] = [
       openDialog({
         title: `Evacuate ${host.name} for maintenance?`, about: "Its VMs migrate to other hosts. No VM starts on it until you end maintenance.",
         plan: async () => evacuationPlan(await dryRun<Maintenance>("PUT", `${hostPath(host)}/maintenance`, { on: true })),
-        verb: "Begin", act: async () => void (await callApi("PUT", `${hostPath(host)}/maintenance`, { on: true })),
+        verb: "Begin", request: () => ["PUT", `${hostPath(host)}/maintenance`, { on: true }],
       }),
   },
   {
@@ -72,7 +73,7 @@ export const hostActions: Action<Host>[] = [
     run: (host) =>
       openDialog({
         title: `Failure domain of ${host.name}`, about: "The rack or room with which this host may fail. Copies may move if the cluster spreads over domains.",
-        fields: [{ name: "failure_domain", label: "Name", value: host.failure_domain ?? "" }],
+        fields: [{ name: "failure_domain", label: "Name", value: host.failure_domain ?? "", options: domainNames() }],
         verb: "Save", request: (values) => ["PATCH", hostPath(host), { failure_domain: values.failure_domain ?? "" }, host],
       }),
   },
@@ -90,7 +91,7 @@ export const hostActions: Action<Host>[] = [
     run: (host) =>
       openDialog({
         title: `End the quarantine of ${host.name}?`, about: `The host is the last choice for VMs, because ${host.quarantine_reason}.`,
-        verb: "End quarantine", act: async () => void (await callApi("POST", `${hostPath(host)}/end-quarantine`)),
+        verb: "End quarantine", request: () => ["POST", `${hostPath(host)}/end-quarantine`],
       }),
   },
   {
@@ -149,8 +150,8 @@ export const hostCreations: Creation[] = [
       openDialog({
         title: "Add a host to the cluster", about: "You get a command to run on the new host. It is valid once, for one day. Install Holdfast there first.", verb: "Continue",
         fields: [{ name: "tie_breaker", label: "As a tie-breaker for two hosts, without disks or VMs", kind: "check" }],
-        act: async ({ tie_breaker }) => {
-          const made = await callApi<Token>("POST", "/join-tokens");
+        request: () => ["POST", "/join-tokens"],
+        done: (made: Token, { tie_breaker }) => {
           const command = tie_breaker ? made.command.replace("--disk PATH", "--tie-breaker") : made.command;
           openDialog({ title: "Run this on the new host", about: <code class="secret">{command}</code>, verb: "Done", act: async () => "the host is listed once it has joined" });
         },

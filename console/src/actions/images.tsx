@@ -1,6 +1,6 @@
 // The actions on images.
 import type { Action, Creation } from "../actions.js";
-import { callApi, objectPath } from "../api.js";
+import { objectPath } from "../api.js";
 import { type Field, openDialog } from "../dialog.js";
 import { freedNote } from "../protection.js";
 import { cluster, hostName } from "../store.js";
@@ -24,6 +24,7 @@ export const openUpload = (about?: string) =>
       { name: "source", label: "File", kind: "file", required: true, hint: "an ISO, or a disk as raw, qcow2, vmdk or vhdx" },
       { name: "name", label: "Name", hint: "defaults to the name of the file" }, ...commonFields(),
     ],
+    equivalent: ({ source, ...image }) => ["POST", "/images", { name: nameOf(source as File), ...image, source: (source as File).name, upload: true }],
     verb: "Upload", act: ({ source, ...image }) => beginUpload(source as File, { name: nameOf(source as File), ...image }),
   });
 
@@ -60,7 +61,7 @@ export const imageCreations: Creation[] = [
           { name: "source", label: "URL or file", hint: `a file on ${hostName(cluster.value?.answered_by)}, below paths.allowed of its holdfast.toml` },
           ...commonFields(),
         ],
-        verb: "Download", act: async (values) => void (await callApi("POST", "/images", values)),
+        verb: "Download", request: (values) => ["POST", "/images", values],
       }),
   },
 ];

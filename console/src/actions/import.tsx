@@ -3,7 +3,8 @@ import { signal } from "@preact/signals";
 import type { Creation } from "../actions.js";
 import { callApi } from "../api.js";
 import { type Field, type Values, openDialog, warn } from "../dialog.js";
-import { exactBytes, splitNames } from "../format.js";
+import { exactBytes } from "../format.js";
+import { tagsField } from "../names.js";
 import { go } from "../place.js";
 import { cluster, hostName } from "../store.js";
 import type { ImportVms, SourceKeys, Task } from "../types.js";
@@ -75,11 +76,19 @@ function fields(old: ImportVms): Field[] {
   return [
     { name: "source", label: "Source", hint, value: old.source },
     { name: "file", label: "Or upload an OVA from this computer", kind: "file" },
-    { name: "tags", label: "Tags", hint: "optional, like wave1", value: old.tags?.join(", ") },
+    tagsField(old.tags, "optional, like wave1"),
     { name: "warm", label: "Warm run: copy the data below a vSphere snapshot while the VMs run", kind: "check", hint: "A later import without this copies only the rest.", value: old.warm },
     { name: "prepare", label: "Add virtio drivers to the guests with virt-v2v, after a snapshot", kind: "check", value: old.prepare },
     ...rare.map((field) => ({ ...field, isRare: true })),
   ];
+}
+
+function requestOf({ memory, datastores, ...values }: Values, old: ImportVms): ImportVms {
+  const kept = values.source === old.source ? { names: old.names, networks: old.networks, without: old.without, upload: old.upload, fingerprint: old.fingerprint } : {};
+  const request: ImportVms = { ...kept, ...withNumbers(values, "copies"), settings: { memory: memory as number } };
+  const pairs = ((datastores ?? []) as string[]).map((line) => line.split("="));
+  if (pairs.length > 0) request.datastores = Object.fromEntries(pairs.map(([datastore, ...folder]) => [datastore, folder.join("=")]));
+  return request;
 }
 
 /** Opens the first dialog, with the choices of an earlier request. */
@@ -87,14 +96,10 @@ export const openImport = (old: ImportVms = {}) =>
   openDialog({
     title: "Import VMs", about: "You see what was found before anything is imported. The source is never changed.",
     fields: fields(old), verb: "Continue",
-    act: ({ memory, tags, datastores, file, ...values }: Values) => {
-      const kept = values.source === old.source ? { names: old.names, networks: old.networks, without: old.without, upload: old.upload, fingerprint: old.fingerprint } : {};
-      const request: ImportVms = { ...kept, ...withNumbers(values, "copies"), tags: splitNames(tags), settings: { memory: memory as number } };
-      const pairs = ((datastores ?? []) as string[]).map((line) => line.split("="));
-      if (pairs.length > 0) request.datastores = Object.fromEntries(pairs.map(([datastore, ...folder]) => [datastore, folder.join("=")]));
-
-      const ova = file as File;
-      if (ova.name) return uploadAndCheck(ova, request);
+    equivalent: ({ file, ...values }) => ["POST", "/import-plans", requestOf({ ...values, source: (file as File).name || values.source }, old)],
+    act: ({ file, ...values }) => {
+      const request = requestOf(values, old);
+      if ((file as File).name) return uploadAndCheck(file as File, request);
       if (!request.source) throw new Error("Name a source, or choose an OVA to upload.");
       return request.source.startsWith("esxi://") ? openLogin(request) : checkImport(request);
     },

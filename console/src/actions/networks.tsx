@@ -1,6 +1,6 @@
 // The actions on networks.
 import type { Action, Creation } from "../actions.js";
-import { callApi, objectPath } from "../api.js";
+import { objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import type { Network } from "../types.js";
 import { leavePage } from "./shared.js";
@@ -41,7 +41,7 @@ export const networkCreations: Creation[] = [
           { name: "uplink", label: "Device", hint: "like eth1" }, { name: "vlan", label: "VLAN", kind: "number", hint: "the hosts tag the frames" },
           { name: "trunk", label: "Trunk", hint: "instead of one VLAN, like 10,20-29; the guests tag their frames", isRare: true },
         ],
-        verb: "Create", act: async (values) => void (await callApi("POST", "/networks", values)),
+        verb: "Create", request: (values) => ["POST", "/networks", values],
       }),
   },
 ];

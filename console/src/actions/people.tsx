@@ -1,8 +1,9 @@
 // The actions on users, grants, login providers and tokens.
 import type { Action, Creation } from "../actions.js";
-import { allPages, callApi, objectPath } from "../api.js";
+import { allPages, objectPath } from "../api.js";
 import { type Field, type Values, note, openDialog, showError } from "../dialog.js";
 import { count } from "../format.js";
+import { tagNames } from "../names.js";
 import { roleText } from "../rights.js";
 import { DEFAULTS } from "../rules.js";
 import { all, me } from "../store.js";
@@ -13,7 +14,7 @@ export const newPassword = (label: string): Field =>
 
 const roleFields = (): Field[] => [
   { name: "role", label: "Role", kind: "one", value: DEFAULTS.role, options: [["viewer", "viewer: read only"], ["operator", "operator: also start, stop and use VMs"], ["admin", "admin: also change and delete"]] },
-  { name: "tag", label: "Only VMs with this tag", options: [...new Set(all("vm").flatMap((vm) => vm.tags ?? []))].sort(), hint: "leave empty for the whole cluster" },
+  { name: "tag", label: "Only VMs with this tag", options: tagNames(), hint: "leave empty for the whole cluster" },
 ];
 
 /** Describes a new role with the number of its VMs, which reveals a mistyped tag. */
@@ -187,8 +188,8 @@ export const peopleCreations: Creation[] = [
           { name: "days", label: "Days until expiry", kind: "number", hint: "leave empty for no expiry" },
         ],
         verb: "Create",
-        act: async (values) => {
-          const { token } = await callApi<NewApiToken>("POST", "/api-tokens", values);
+        request: (values) => ["POST", "/api-tokens", values],
+        done: ({ token }: NewApiToken, values) => {
           openDialog({ title: `Save token ${values.name} now`, about: <code class="secret">{token}</code>, verb: "Done", dismiss: "", act: async () => "The token is not shown again" });
         },
       }),

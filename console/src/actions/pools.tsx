@@ -1,6 +1,6 @@
 // The actions on pools.
 import type { Action, Creation } from "../actions.js";
-import { type Path, callApi, dryRun, objectPath } from "../api.js";
+import { type Path, dryRun, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, span } from "../format.js";
 import { Text } from "../parts.js";
@@ -27,7 +27,7 @@ const setRebalancing = (verb: string, paused: boolean, about: string): Action<Po
     openDialog({
       title: `${verb} the rebalancing of pool ${pool.name}?`, about,
       plan: async () => rebalancingPlan(await dryRun<Rebalancing>("PUT", rebalancingPath(pool), { paused: false })),
-      verb, act: async () => void (await callApi("PUT", rebalancingPath(pool), { paused })),
+      verb, request: () => ["PUT", rebalancingPath(pool), { paused }],
     }),
 });
 
@@ -47,7 +47,7 @@ export const poolActions: Action<Pool>[] = [
           options: [["never", "Never; only raise an alarm"], ...reclaimDelays(pool).map((seconds): [string, string] => [String(seconds), `After ${span(seconds * 1000)} of shortage`])],
         }],
         verb: "Save",
-        act: async ({ after }) => void (await callApi("PUT", `${poolPath(pool)}/reclaim`, { after_seconds: after === "never" ? null : Number(after) }, pool)),
+        request: ({ after }) => ["PUT", `${poolPath(pool)}/reclaim`, { after_seconds: after === "never" ? null : Number(after) }, pool],
       }),
   },
   {
@@ -68,7 +68,7 @@ export const poolCreations: Creation[] = [
       openDialog({
         title: "New pool", about: "A pool keeps one kind of disks apart. Add its disks on the pages of the hosts.",
         fields: [{ name: "name", label: "Name", required: true }],
-        verb: "Create", act: async (values) => void (await callApi("POST", "/pools", values)),
+        verb: "Create", request: (values) => ["POST", "/pools", values],
       }),
   },
 ];

@@ -1,8 +1,8 @@
 // The actions on a VM.
 import { type Action, type Warned, obstacles } from "../actions.js";
-import { type ApiRequest, type Path, callApi, dryRun, objectPath } from "../api.js";
+import { type ApiRequest, type Path, dryRun, objectPath } from "../api.js";
 import { type Field, type Values, openDialog, warn } from "../dialog.js";
-import { splitNames } from "../format.js";
+import { tagsField } from "../names.js";
 import { Text } from "../parts.js";
 import { protections } from "../protection.js";
 import { permittedFields } from "../rights.js";
@@ -84,7 +84,7 @@ export const vmActions: Action<Vm>[] = [
         fields: [{ name: "host", label: "To", kind: "choice", options: [["", "the best host"], ...hostChoices(vm.host)] }],
         plan: (values) => planOfTask("POST", `${vmPath(vm)}/migrate`, values),
         verb: "Migrate",
-        act: async (values) => void (await callApi("POST", `${vmPath(vm)}/migrate`, values)),
+        request: (values) => ["POST", `${vmPath(vm)}/migrate`, values],
       }),
   },
   {
@@ -107,10 +107,10 @@ export const vmActions: Action<Vm>[] = [
       openDialog({
         title: `Tags and note of ${vm.name}`,
         fields: [
-          { name: "tags", label: "Tags", value: vm.tags?.join(", "), hint: "separated by commas; backup policies and roles can select VMs by tag" },
+          tagsField(vm.tags, "backup policies and roles can select VMs by tag"),
           { name: "note", label: "Note", kind: "lines", value: vm.note },
         ],
-        verb: "Save", ...change(vm, (values) => labelChange(vm, splitNames(values.tags), (values.note as string[]).join("\n"))),
+        verb: "Save", ...change(vm, (values) => labelChange(vm, values.tags as string[], (values.note as string[]).join("\n"))),
       }),
   },
   {
@@ -163,7 +163,7 @@ export const vmActions: Action<Vm>[] = [
           busField(),
         ]),
         verb: "Add",
-        act: async (values) => void (await callApi("POST", `${vmPath(vm)}/disks`, values)),
+        request: (values) => ["POST", `${vmPath(vm)}/disks`, values],
       });
     },
   },
@@ -174,7 +174,7 @@ export const vmActions: Action<Vm>[] = [
         title: `Add a network interface to ${vm.name}`,
         fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }, modelField(vm.interfaces[0]?.model)],
         verb: "Add",
-        act: async (values) => void (await callApi("POST", `${vmPath(vm)}/interfaces`, values)),
+        request: (values) => ["POST", `${vmPath(vm)}/interfaces`, values],
       }),
   },
   ...protections<Vm>("vm", isComplete),

@@ -1,6 +1,6 @@
 // The actions on volumes.
 import type { Action, Creation } from "../actions.js";
-import { callApi, dryRun, objectPath } from "../api.js";
+import { dryRun, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, exactBytes } from "../format.js";
 import { go } from "../place.js";
@@ -18,7 +18,7 @@ export const volumeActions: Action<Volume>[] = [
       openDialog({
         title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,
         fields: [{ name: "size", label: "New size", kind: "size", value: exactBytes(volume.size), required: true }],
-        verb: "Resize", act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resize`, values, volume)),
+        verb: "Resize", request: (values) => ["POST", `${volumePath(volume)}/resize`, values, volume],
       }),
   },
   { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `Checking all copies of ${volume.name}`] },
@@ -30,10 +30,7 @@ export const volumeActions: Action<Volume>[] = [
         title: `Flatten ${volume.name}?`,
         about: `The volume copies the blocks that it inherits from ${volume.origin}, and stays in use. Its existing snapshots keep reading the origin until they are deleted.`,
         verb: "Flatten",
-        act: async () => {
-          await callApi("POST", `${volumePath(volume)}/flatten`);
-          return `Flattening ${volume.name}`;
-        },
+        request: () => ["POST", `${volumePath(volume)}/flatten`], done: () => `Flattening ${volume.name}`,
       }),
   },
   {
@@ -93,10 +90,7 @@ export const volumeCreations: Creation[] = [
         title: "New volume",
         fields: [{ name: "name", label: "Name", required: true }, { name: "size", label: "Size", kind: "size", required: true, hint: "like 40G" }, copies(), ...poolField()],
         verb: "Create",
-        act: async (values) => {
-          await callApi("POST", "/volumes", withNumbers(values, "copies"));
-          go(`/volumes/${values.name}`);
-        },
+        request: (values) => ["POST", "/volumes", withNumbers(values, "copies")], done: (_, { name }) => go(`/volumes/${name}`),
       }),
   },
   {

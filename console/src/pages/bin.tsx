@@ -1,7 +1,6 @@
 // The bin: deleted volumes and VMs that can be restored, and deleted data that clones keep in use.
 import { type Action, ActionButtons } from "../actions.js";
 import { useAnswer, useList } from "../answer.js";
-import { callApi } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, minute, time } from "../format.js";
 import { Age, Section, Text } from "../parts.js";
@@ -28,10 +27,8 @@ const entryActions: Action<BinEntry>[] = [
           { name: "force", label: "Even if its policies then delete some of its backups", kind: "check", isRare: true },
         ],
         verb: "Restore",
-        act: async (values) => {
-          const restored = await callApi<BinEntry>("POST", `/bin/${id}/restore`, values);
-          return <><a href={pathOf(restored)}>{restored.name}</a> is restored</>;
-        },
+        request: (values) => ["POST", `/bin/${id}/restore`, values],
+        done: (restored: BinEntry) => <><a href={pathOf(restored)}>{restored.name}</a> is restored</>,
       }),
   },
   {

@@ -433,15 +433,21 @@ fn check_keyboard_layouts(browser: &mut Browser) {
     browser.wait_text(&["The layout German cannot type “ñ”"]);
 }
 
-/// Fills in the open dialog with `script`, in which `field(name)` finds an input, and clicks the button `verb`.
-fn submit(browser: &mut Browser, script: &str, verb: &str) {
-    let is_open = "!!document.querySelector('dialog[open] [name]')";
-    until("the dialog opens", LIMIT, || browser.evaluate(is_open) == true);
+const HAS_FORM: &str = "!!document.querySelector('dialog[open] [name]')";
+
+/// Fills in the open dialog with `script`, in which `field(name)` finds an input.
+fn fill_in(browser: &mut Browser, script: &str) {
+    until("the dialog opens", LIMIT, || browser.evaluate(HAS_FORM) == true);
     browser.evaluate(&format!(
         "{{ const field = (name) => document.querySelector(`dialog [name=${{name}}]`); {script}; true }}"
     ));
+}
+
+/// Fills in the open dialog with `script`, and clicks the button `verb`.
+fn submit(browser: &mut Browser, script: &str, verb: &str) {
+    fill_in(browser, script);
     click(browser, "dialog[open]", verb);
-    until("the dialog closes", LIMIT, || browser.evaluate(is_open) == false);
+    until("the dialog closes", LIMIT, || browser.evaluate(HAS_FORM) == false);
 }
 
 /// Uploads an ISO and creates a Windows VM from it in the console, then checks that the VM has the dialog's choices. The
@@ -467,7 +473,10 @@ fn install_vm_from_uploaded_iso(browser: &mut Browser, cluster: &Cluster) {
     let fill = "field('name').value = 'erp'; field('size').value = '64M'; field('memory').value = '256M';
         field('second_cdrom').value = 'setup-1'; field('freeze').click();
         field('tags').value = 'a, b'; field('stopped').click()";
-    submit(browser, fill, "Create");
+    fill_in(browser, fill);
+    click(browser, "dialog[open]", "Review");
+    browser.wait_text(&["ISO setup-1", "UEFI, Secure Boot, TPM"]);
+    submit(browser, "", "Create");
 
     let vm = cluster.json(1, &["vm", "show", "erp"]);
     assert_eq!(

@@ -6,6 +6,7 @@ mod api;
 mod authentication;
 mod cli;
 mod console;
+mod console_forms;
 mod console_login;
 mod diagnose;
 mod documented;
