@@ -57,7 +57,7 @@ export const COMMANDS: Record<string, string | string[]> = {
   "POST /vms/*/reset": "vm reset $1",
   "POST /vms/*/stop": "vm stop $1",
   "POST /vms/*/migrate": "vm migrate $1 --to=host",
-  "POST /vms/*/disks": "vm disk add $1 --volume --size:size --bus",
+  "POST /vms/*/disks": ["vm disk add $1 !--volume <volume> --bus", "vm disk add $1 !--size <size:size> --bus"],
   "PATCH /vms/*/disks/*": "vm disk set $1 $2 --bus --boot-first",
   "DELETE /vms/*/disks/*": "vm disk rm $1 $2",
   "POST /vms/*/interfaces": "vm interface add $1 <network> --model",
@@ -84,7 +84,7 @@ export const COMMANDS: Record<string, string | string[]> = {
   "POST /images": "image add <name> [source] --upload --from-vm --kind --checksum --pool",
   "PATCH /images/*": "image set $1 --kind",
   "DELETE /images/*": "image rm $1",
-  "POST /networks": "network add <name> --bridge --uplink --vlan --trunk",
+  "POST /networks": ["bridge", "uplink"].map((link) => `network add <name> !--${link} <${link}> --vlan --trunk`),
   "PATCH /networks/*": ["network set $1 --bridge --uplink --vlan/--untagged --force", "network set $1 vlan=0 --bridge --uplink --trunk --force"],
   "DELETE /networks/*": "network rm $1",
   "POST /rules": [

@@ -112,8 +112,12 @@ function fill(pattern: string, fields: Fields): Command | undefined {
     if (wanted === undefined) return [token.replace("!", "")];
     return [String(take(name)), "*"].includes(wanted) ? [] : undefined;
   });
-  if (unused.size || words.includes(undefined) || words.flat().some((word) => SECRET_URL.test(word!))) return undefined;
-  return { line: ["holdfast", ...words.flat()].join(" "), files, pattern };
+  if (unused.size || words.includes(undefined)) return undefined;
+
+  const line = ["holdfast", ...words.flat()].join(" ");
+  const changesNothing = pattern.includes(" set ") && !line.includes(" --");
+  const hasSecret = words.flat().some((word) => SECRET_URL.test(word!));
+  return changesNothing || hasSecret ? undefined : { line, files, pattern };
 }
 
 /** Returns the command for a request, or undefined if `holdfast` has no single command for it. */

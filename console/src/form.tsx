@@ -97,7 +97,7 @@ export function DialogForm(props: Props) {
   const currentCommand = () => {
     try {
       demandRequired(form.current!, fields);
-      return commandOf(equivalent!(read(form.current!, fields))) ?? "No single command does this with these choices.";
+      return commandOf(equivalent!(read(form.current!, fields))) ?? "No single command matches the form as it is now.";
     } catch (error) {
       return `The command appears when the form is complete. ${(error as Refused).message}.`;
     }
