@@ -378,6 +378,13 @@ pub struct FreezeVm {
     pub seconds: u64,
 }
 
+/// A small picture of a virtual machine's screen.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Thumbnail {
+    /// A PNG file in base64. Neither side has more than 480 pixels.
+    pub base64: String,
+}
+
 /// The result of freezing or thawing the file systems of a guest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Frozen {
@@ -541,6 +548,10 @@ pub const VM_SCREEN: Endpoint<String, Empty, Empty, Empty> = Endpoint::get(
 )
 .require_role(Role::Operator)
 .scoped(Scope::Vm);
+pub const VM_THUMBNAIL: Endpoint<String, Empty, Empty, Thumbnail> =
+    Endpoint::get("/v1/vms/{vm}/thumbnail", "Get a small picture of a virtual machine's screen")
+        .require_role(Role::Operator)
+        .scoped(Scope::Vm);
 
 pub const fn action_endpoint(action: VmAction) -> &'static Endpoint<String, Empty, Empty, VmAfterAction> {
     match action {

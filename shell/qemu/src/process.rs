@@ -6,7 +6,7 @@
 use crate::agent::AddressCache;
 use crate::console::{Console, Consoles};
 use crate::monitor::{CommandError, MonitorRequest};
-use crate::process_dir::{ProcessDir, SCREENSHOT, blocking};
+use crate::process_dir::{ProcessDir, RAW_SCREENSHOT, SCREENSHOT, blocking};
 use crate::supervisor::Supervisor;
 use crate::system::{SystemProcess, is_in_state};
 use crate::tpm::{TpmActivity, watch_for_stalls};
@@ -279,6 +279,14 @@ impl Process {
         }
         let folder = Arc::clone(&self.folder);
         Ok(blocking(move || folder.read(SCREENSHOT)).await?)
+    }
+
+    /// Returns a screenshot in the format PPM. It blocks QEMU only briefly, because nothing is compressed.
+    pub async fn raw_screen(&self) -> Result<Vec<u8>, CommandError> {
+        let _one = self.picture.lock().await;
+        self.execute("screendump", json!({ "filename": RAW_SCREENSHOT })).await?;
+        let folder = Arc::clone(&self.folder);
+        Ok(blocking(move || folder.take(RAW_SCREENSHOT)).await?)
     }
 
     /// Clears the process's directory, so that a restarted daemon does not find the process again. The logs

@@ -32,6 +32,8 @@ const OUTGOING: &str = "outgoing";
 pub(crate) const QEMU_LOG: &str = "qemu.log";
 /// The latest screenshot.
 pub(crate) const SCREENSHOT: &str = "screen.png";
+/// An uncompressed screenshot, which is removed as soon as it is read.
+pub(crate) const RAW_SCREENSHOT: &str = "screen.ppm";
 /// Maximum number of bytes read from any file. This exceeds the largest possible screenshot.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// Size above which a log is rotated.
@@ -131,6 +133,13 @@ impl ProcessDir {
         let mut content = Vec::new();
         file.take(MAX_FILE_BYTES).read_to_end(&mut content)?;
         Ok(content)
+    }
+
+    /// Reads a file and removes it.
+    pub(crate) fn take(&self, name: &str) -> io::Result<Vec<u8>> {
+        let content = self.read(name);
+        std::fs::remove_file(self.path.join(name))?;
+        content
     }
 
     /// Stores the exit reason, so that it survives a daemon restart.

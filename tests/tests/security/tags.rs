@@ -560,7 +560,7 @@ fn work(cluster: &Cluster, user: &Client, operation: &Operation, own: &Objects) 
         _ if operation.about["responses"].get("101").is_some() => &[400],
         // No rehearsal has ended.
         "screen" => &[404],
-        "freeze" | "thaw" | "reset" | "restart" | "migrate" => &[409],
+        "freeze" | "thaw" | "reset" | "restart" | "migrate" | "thumbnail" => &[409],
         // The user sees the task, but the cluster's admin has started it.
         _ if operation.path == "/v1/tasks/{task}" && operation.method == "DELETE" => &[403],
         _ => &[200, 202],

@@ -12,7 +12,7 @@ use crate::rpc::{HostRequest, fences, segment_keys};
 use crate::services::Services;
 use crate::snapshots;
 use crate::update;
-use crate::vms::{self, guest_agent, shutdown};
+use crate::vms::{self, guest_agent, shutdown, thumbnail};
 use crate::volumes::{check, reservations, sessions};
 use bytes::Bytes;
 use holdfast_cluster::FenceTarget;
@@ -120,6 +120,7 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
             guest_agent::freeze(vms, process, Duration::from_secs(seconds)).await
         },
         guest_agent::Thaw { process } => guest_agent::thaw(vms, process).await,
+        thumbnail::GetThumbnail { process } => thumbnail::take(vms, process).await,
         snapshots::Snapshot { new } => snapshots::take_here(shared.clone(), vms.clone(), new).await,
         imports::GetImportReport { request } => services.imports.get(request),
         report::GetReport {} => report::report(shared, vms, disks).await,

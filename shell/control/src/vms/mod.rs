@@ -16,6 +16,7 @@ pub mod networks;
 mod remote;
 pub mod shutdown;
 mod steps;
+pub mod thumbnail;
 pub mod view;
 
 use crate::membership::raft_group::awaits_vote;

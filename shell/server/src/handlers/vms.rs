@@ -10,7 +10,8 @@ use holdfast_api::paths::ID_PREFIX;
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::vms::{
     ACT_ON_VMS, ActOnVms, CREATE_VM, DELETE_VM, DeleteVm, FREEZE_VM, FreezeVm, Frozen, MIGRATE_VM, MigrateVm,
-    SelectedVms, THAW_VM, VM, VM_CONSOLE, VM_SCREEN, VMS, Vm, VmAction, VmAfterAction, action_endpoint,
+    SelectedVms, THAW_VM, Thumbnail, VM, VM_CONSOLE, VM_SCREEN, VM_THUMBNAIL, VMS, Vm, VmAction,
+    VmAfterAction, action_endpoint,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
@@ -22,6 +23,7 @@ use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::tasks::local_task;
 use holdfast_control::vms::ResetVm;
 use holdfast_control::vms::guest_agent::{Freeze, MAX_FREEZE, Thaw};
+use holdfast_control::vms::thumbnail::GetThumbnail;
 use holdfast_control::vms::view::{self, Reports};
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::vm_requests::{self, Power};
@@ -53,6 +55,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&MIGRATE_VM, |ask| async move { ask.host.migrate(&ask.path, ask.body).await })
         .on(&FREEZE_VM, |ask| async move { ask.host.freeze_or_thaw(&ask.path, Some(ask.body)).await })
         .on(&THAW_VM, |ask| async move { ask.host.freeze_or_thaw(&ask.path, None).await })
+        .on(&VM_THUMBNAIL, |ask| ask.host.thumbnail(ask.path))
         .socket(&VM_CONSOLE, |ask| async move {
             Ok((
                 Channel::SerialConsole { vm: ask.path.clone() },
@@ -405,6 +408,13 @@ impl Context {
             None => peers.call_host(host, &Thaw { process }).await?,
         };
         Ok(Frozen { file_systems: count.map_err(|why| ApiError::new(ErrorKind::Refused, why))? })
+    }
+
+    async fn thumbnail(self, name: String) -> Result<Thumbnail, ApiError> {
+        let map = self.newest_map().await;
+        let run = self.find_vm(&map, &name)?.run.ok_or_else(|| does_not_run(&name))?;
+        let taken = self.shared.peers.call_host(run.host, &GetThumbnail { process: run.process }).await?;
+        taken.map_err(|why| ApiError::new(ErrorKind::Refused, why).hint("try again in a moment"))
     }
 }
 
