@@ -15,8 +15,12 @@ export interface Action<T> extends Needs<T> {
   /** Returns true if the action applies to the object in its current state. */
   fits?: (it: T) => boolean;
   isDangerous?: boolean;
-  /** The section of the object's page that shows the action. Undefined means the page as a whole. */
+  /** The section of the object's page that has a button for the action. */
   part?: string;
+  /** True for an action that may be the one button in the head of the object's page. The first that is offered wins. */
+  isMain?: boolean;
+  /** The menu in the head of the object's page. Defaults to "Protect" for snapshots and backups, and otherwise to "More". */
+  menu?: "Power" | "Protect" | "Edit";
   /** Starts an action that needs input or confirmation. */
   run?: (it: T) => void;
   /** Builds the request of an action that needs no input. These actions can also run in bulk. */

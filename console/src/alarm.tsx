@@ -37,7 +37,7 @@ function AlarmItem({ of: alarm, effects }: { of: Alarm; effects: Alarm[] }) {
         <Age at={since_ms} isOngoing />
         <a class="dim" href={`/docs/problems/${code}`} target="_blank" rel="noreferrer">{code}</a>
         <span class="buttons">
-          {(subject.type !== "cluster" || page !== "/") && <a class="button" href={page}>Open</a>}
+          {(subject.type !== "cluster" || page !== "/") && page !== location.pathname && <a class="button" href={page}>Open</a>}
           <Buttons of="alarm" it={alarm} />
         </span>
       </span>

@@ -12,20 +12,20 @@ const intervalStart = computed(() => now.value - (now.value % intervalMs.value))
 const hostStates = computed(() => all("host").map((host) => host.state).join());
 
 /** Fetches `path` in each interval, and when a host changes its state. Returns nothing rather than an old answer. */
-export function useCurrent<T>(path: string): T | undefined {
+export function useCurrent<T>(path: string | undefined): T | undefined {
   const [at, hosts] = [intervalStart.value, hostStates.value];
-  const load = async () => ({ at, hosts, answer: await callApi<T>("GET", path) });
+  const load = async (path: string) => ({ at, hosts, answer: await callApi<T>("GET", path) });
   const { is, wrong } = useFetched(link.value === "live" ? path : undefined, load, [at, hosts]);
   return is && !wrong && is.hosts === hosts && at - is.at <= intervalMs.value ? is.answer : undefined;
 }
 
 export const Unknown = () => <span class="dim" title="There is no current figure">unknown</span>;
 
-/** A bar for a share of CPU or memory. */
-export const LoadBar = ({ percent, label }: { percent?: number; label: string }) =>
+/** A bar for a share of CPU or memory. Its colour warns of a high share, unless that `isHighNormal`. */
+export const LoadBar = ({ percent, label, isHighNormal }: { percent?: number; label: string; isHighNormal?: boolean }) =>
   percent === undefined ? <Unknown /> : (
     <span class="used load" title={label}>
-      <meter min={0} max={100} low={80} high={90} optimum={0} value={percent} aria-label={label} />
+      <meter min={0} max={100} {...(!isHighNormal && { low: 80, high: 90, optimum: 0 })} value={percent} aria-label={label} />
       <span>{Math.round(percent)} %</span>
     </span>
   );

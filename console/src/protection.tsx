@@ -141,7 +141,7 @@ export const protections = <T extends Identified>(type: SubjectType, fits?: (it:
   { label: "Take snapshot…", role: "operator", route: "POST /vms/{vm}/snapshots", vm: ({ name }) => nameOfVm({ type, name }), part: "snapshots", fits, run: ({ name, id }) => takeSnapshot({ type, name, id }) },
   { label: "Schedule snapshots…", role: "admin", part: "snapshots", fits, run: ({ name, id }) => void scheduleSnapshots({ type, name, id }).catch(showError) },
   { label: "Clone…", role: "admin", fits, run: ({ name, id }) => clone({ type, name, id }) },
-  { label: "Change copies…", role: "admin", fits, run: ({ name, id }) => setCopies({ type, name, id }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
+  { label: "Change copies…", menu: "Protect", role: "admin", fits, run: ({ name, id }) => setCopies({ type, name, id }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
   { label: "Back up now…", role: "operator", route: "POST /backup-targets/{target}/backups", vm: ({ name }) => nameOfVm({ type, name }), part: "backups", fits, run: ({ name, id }) => void backUp({ type, name, id }).catch(showError) },
   { label: "Add backup policy…", role: "admin", part: "backups", fits, run: ({ name }) => addPolicyFor(type === "vm" ? { vms: [name] } : { volumes: [name] }) },
 ];

@@ -42,7 +42,7 @@ function expulsionPlan(plan: Expulsion) {
 
 export const hostActions: Action<Host>[] = [
   {
-    label: "Begin maintenance…", role: "operator", fits: (host) => !host.maintenance && host.state === "up",
+    label: "Begin maintenance…", isMain: true, role: "operator", fits: (host) => !host.maintenance && host.state === "up",
     run: (host) =>
       openDialog({
         title: `Evacuate ${host.name} for maintenance?`, about: "Its VMs migrate to other hosts. No VM starts on it until you end maintenance.",
@@ -51,7 +51,7 @@ export const hostActions: Action<Host>[] = [
       }),
   },
   {
-    label: "End maintenance", role: "operator", fits: (host) => host.maintenance ?? false,
+    label: "End maintenance", isMain: true, role: "operator", fits: (host) => host.maintenance ?? false,
     order: (host) => ["PUT", `${hostPath(host)}/maintenance`, `${host.name} can run VMs again`, { on: false }],
   },
   {
@@ -59,7 +59,7 @@ export const hostActions: Action<Host>[] = [
     order: (host) => ["PUT", `${hostPath(host)}/maintenance`, `The VMs return to ${host.name}, one at a time`, { on: false, return_vms: true }],
   },
   {
-    label: "Rename…", role: "admin",
+    label: "Rename…", menu: "Edit", role: "admin",
     run: (host) =>
       openDialog({
         title: `Rename ${host.name}`, about: "Nothing restarts. The host keeps its ID.",
@@ -69,7 +69,7 @@ export const hostActions: Action<Host>[] = [
       }),
   },
   {
-    label: "Set failure domain…", role: "admin",
+    label: "Set failure domain…", menu: "Edit", role: "admin",
     run: (host) =>
       openDialog({
         title: `Failure domain of ${host.name}`, about: "The rack or room with which this host may fail. Copies may move if the cluster spreads over domains.",

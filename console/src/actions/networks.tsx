@@ -7,7 +7,7 @@ import { leavePage } from "./shared.js";
 
 export const networkActions: Action<Network>[] = [
   {
-    label: "Edit…", role: "admin",
+    label: "Edit…", isMain: true, role: "admin",
     run: (network) =>
       openDialog({
         title: `Edit network ${network.name}`, about: "Enter a bridge that exists on each host, or a device on which Holdfast creates one.",

@@ -8,9 +8,13 @@ import { protections } from "../protection.js";
 import { permittedFields } from "../rights.js";
 import { changedStartOrder, startOrderFields } from "../start-order.js";
 import { all, may } from "../store.js";
-import type { ChangedVm, Deleted, Task, Vm } from "../types.js";
-import { busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
+import type { ChangedVm, Deleted, Task, Vm, VmSettings } from "../types.js";
+import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
 import { PERMANENTLY, binNotice, deletedNote, hostChoices, leavePage, ownerOf } from "./shared.js";
+
+const OVERCOMMIT: Field = { name: "overcommit", label: "Overcommit: change it even if some VMs could not restart after a host failure", kind: "check" };
+/** The settings that change while the VM runs. */
+const IMMEDIATE_FIELDS = ["cdrom", "priority", "high_availability", "freeze"];
 
 const vmPath = (vm: Vm) => objectPath("vms", vm);
 const pageOf = (vm: Vm) => `/vms/${vm.name}`;
@@ -47,8 +51,32 @@ const labelChange = ({ tags: old = [], note: oldNote = "" }: Vm, tags: string[],
   ...(note !== oldNote && { note }),
 });
 
+export const openScreen: Action<Vm> = {
+  label: "Screen", isMain: true, role: "operator", route: "GET /vms/{vm}/screen", vm: nameOf, fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "screen"),
+};
+
+/** Returns the action that changes only the settings with the given field names, or undefined if the user may change none of them. */
+export function changeSettings(title: string, names: string[]): Action<Vm> | undefined {
+  const named = (now: VmSettings) => [...settingFields(now), OVERCOMMIT].filter(({ name }) => names.includes(name));
+  const fields = (now: VmSettings) => permittedFields("PATCH /vms/{vm}", named(now));
+  if (!fields(NEW_SETTINGS).length) return undefined;
+
+  // The API has one list for the fields of both CD-ROMs.
+  const isInForm = (setting: string) => names.includes(setting === "cdroms" ? "cdrom" : setting);
+  const run = (vm: Vm) => {
+    const now = vm.pending_config ?? vm;
+    const when = names.some((name) => IMMEDIATE_FIELDS.includes(name)) ? "at once" : "at the next start";
+    openDialog({
+      title: `${title} of ${vm.name}`, about: isOff(vm) ? undefined : `The change takes effect ${when}.`,
+      fields: fields(now), verb: "Change",
+      ...change(vm, (values) => Object.fromEntries(Object.entries(changedSettings(now, values)).filter(([name]) => isInForm(name)))),
+    });
+  };
+  return { label: title, role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: isComplete, run };
+}
+
 export const restart: Action<Vm> = {
-  label: "Restart…", role: "operator", route: "POST /vms/{vm}/restart", vm: nameOf, bulk: "restart", fits: (vm) => vm.state === "running",
+  label: "Restart…", menu: "Power", role: "operator", route: "POST /vms/{vm}/restart", vm: nameOf, bulk: "restart", fits: (vm) => vm.state === "running",
   run: (vm) =>
     openDialog({
       title: `Restart ${vm.name}?`,
@@ -60,16 +88,16 @@ export const restart: Action<Vm> = {
 
 /** Returns the action that withdraws a request which waits for the guest. A start does that. */
 const cancel = (label: string, state: Vm["state"]): Action<Vm> => ({
-  label, role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === state,
+  label, menu: "Power", role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === state,
   order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is no longer asked to shut down`], warnings: obstacles,
 });
 
 export const vmActions: Action<Vm>[] = [
-  { label: "Start", bulk: "start", role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`], warnings: obstacles },
-  { label: "Screen", role: "operator", route: "GET /vms/{vm}/screen", vm: nameOf, fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "screen") },
+  { label: "Start", isMain: true, bulk: "start", role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`], warnings: obstacles },
+  openScreen,
   { label: "Serial console", role: "operator", route: "GET /vms/{vm}/console", vm: nameOf, fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "console") },
   {
-    label: "Shut down", bulk: "shutdown", role: "operator", route: "POST /vms/{vm}/shutdown", vm: nameOf, fits: (vm) => vm.state === "running" || vm.state === "restarting",
+    label: "Shut down", menu: "Power", bulk: "shutdown", role: "operator", route: "POST /vms/{vm}/shutdown", vm: nameOf, fits: (vm) => vm.state === "running" || vm.state === "restarting",
     order: (vm) => ["POST", `${vmPath(vm)}/shutdown`, `${vm.name} was asked to shut down`],
   },
   restart,
@@ -88,21 +116,18 @@ export const vmActions: Action<Vm>[] = [
       }),
   },
   {
-    label: "Change…", role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: isComplete,
+    label: "Change…", menu: "Edit", role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: isComplete,
     run: (vm) =>
       openDialog({
         title: `Change ${vm.name}`,
         about: isOff(vm) ? undefined : !may("admin") ? "The changes take effect at the next start." : "CD-ROMs, priority and the restart on another host change at once. The rest takes effect at the next start.",
-        fields: permittedFields("PATCH /vms/{vm}", [
-          ...settingFields(vm.pending_config ?? vm),
-          { name: "overcommit", label: "Overcommit: change it even if some VMs could not restart after a host failure", kind: "check" },
-        ]),
+        fields: permittedFields("PATCH /vms/{vm}", [...settingFields(vm.pending_config ?? vm), OVERCOMMIT]),
         verb: "Change",
         ...change(vm, (values) => ({ ...changedSettings(vm.pending_config ?? vm, values), ...(!may("admin") && { cdroms: undefined }) })),
       }),
   },
   {
-    label: "Tags and note…", role: "admin",
+    label: "Tags and note…", menu: "Edit", role: "admin",
     run: (vm) =>
       openDialog({
         title: `Tags and note of ${vm.name}`,
@@ -114,7 +139,7 @@ export const vmActions: Action<Vm>[] = [
       }),
   },
   {
-    label: "Start order…", role: "admin",
+    label: "Start order…", menu: "Edit", part: "start-order", role: "admin",
     run: (vm) =>
       openDialog({
         title: `Start order of ${vm.name}`,
@@ -123,7 +148,7 @@ export const vmActions: Action<Vm>[] = [
       }),
   },
   {
-    label: "Note…", role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: () => !may("admin"),
+    label: "Note…", menu: "Edit", role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: () => !may("admin"),
     run: (vm) =>
       openDialog({
         title: `Note of ${vm.name}`, fields: [{ name: "note", label: "Note", kind: "lines", value: vm.note }],
@@ -131,7 +156,7 @@ export const vmActions: Action<Vm>[] = [
       }),
   },
   {
-    label: "Rename…", role: "admin", fits: isComplete,
+    label: "Rename…", menu: "Edit", role: "admin", fits: isComplete,
     run: (vm) =>
       openDialog({
         title: `Rename ${vm.name}`, about: "Nothing restarts. The VM's volumes and backups follow the name. The guest keeps its own host name.",
@@ -151,7 +176,7 @@ export const vmActions: Action<Vm>[] = [
       }),
   },
   {
-    label: "Add disk…", role: "admin", route: "POST /vms/{vm}/disks", vm: nameOf, part: "disks", fits: isComplete,
+    label: "Add disk…", menu: "Edit", role: "admin", route: "POST /vms/{vm}/disks", vm: nameOf, part: "disks", fits: isComplete,
     run: (vm) => {
       const free = all("volume").filter((volume) => !ownerOf(volume)).map((volume) => volume.name);
       const leaving = vm.disks.filter((disk) => disk.detaching).map(({ volume }): [string, string] => [volume, `${volume} (keep it attached)`]);
@@ -168,7 +193,7 @@ export const vmActions: Action<Vm>[] = [
     },
   },
   {
-    label: "Add interface…", role: "admin", part: "networks", fits: isComplete,
+    label: "Add interface…", menu: "Edit", role: "admin", part: "networks", fits: isComplete,
     run: (vm) =>
       openDialog({
         title: `Add a network interface to ${vm.name}`,
@@ -179,7 +204,7 @@ export const vmActions: Action<Vm>[] = [
   },
   ...protections<Vm>("vm", isComplete),
   {
-    label: "Reset…", role: "operator", route: "POST /vms/{vm}/reset", vm: nameOf, isDangerous: true, fits: (vm) => vm.state === "running" || vm.state === "paused",
+    label: "Reset…", menu: "Power", role: "operator", route: "POST /vms/{vm}/reset", vm: nameOf, isDangerous: true, fits: (vm) => vm.state === "running" || vm.state === "paused",
     run: (vm) =>
       openDialog({
         title: `Reset ${vm.name}?`,
@@ -187,7 +212,7 @@ export const vmActions: Action<Vm>[] = [
       }),
   },
   {
-    label: "Stop…", bulk: "stop", role: "operator", route: "POST /vms/{vm}/stop", vm: nameOf, isDangerous: true, fits: (vm) => !isOff(vm),
+    label: "Stop…", menu: "Power", bulk: "stop", role: "operator", route: "POST /vms/{vm}/stop", vm: nameOf, isDangerous: true, fits: (vm) => !isOff(vm),
     run: (vm) =>
       openDialog({
         title: `Stop ${vm.name}?`,

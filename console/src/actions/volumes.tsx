@@ -11,16 +11,18 @@ import { PERMANENTLY, binNotice, copies, deletedNote, hostChoices, leavePage, ow
 
 const volumePath = (volume: Volume) => objectPath("volumes", volume);
 
+export const resize: Action<Volume> = {
+  label: "Resize…", isMain: true, role: "admin", route: "POST /volumes/{volume}/resize", vm: ownerOf, fits: (volume) => !templateOf(volume),
+  run: (volume) =>
+    openDialog({
+      title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,
+      fields: [{ name: "size", label: "New size", kind: "size", value: exactBytes(volume.size), required: true }],
+      verb: "Resize", act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resize`, values, volume)),
+    }),
+};
+
 export const volumeActions: Action<Volume>[] = [
-  {
-    label: "Resize…", role: "admin", route: "POST /volumes/{volume}/resize", vm: ownerOf, fits: (volume) => !templateOf(volume),
-    run: (volume) =>
-      openDialog({
-        title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,
-        fields: [{ name: "size", label: "New size", kind: "size", value: exactBytes(volume.size), required: true }],
-        verb: "Resize", request: (values) => ["POST", `${volumePath(volume)}/resize`, values, volume],
-      }),
-  },
+  resize,
   { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `Checking all copies of ${volume.name}`] },
   ...protections<Volume>("volume"),
   {

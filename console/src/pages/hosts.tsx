@@ -1,5 +1,5 @@
 // The list of hosts, and the detail page of a host.
-import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
+import { Creations, BulkActions, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { FailureDomains } from "../domains.js";
@@ -8,11 +8,12 @@ import { ClusterTest, CpuModels } from "../hardware.js";
 import { History } from "../history.js";
 import { diskState, file, hostColumns, hostState, summaryOf } from "../host-parts.js";
 import { LoadBar, Unknown, useCurrent } from "../load.js";
-import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
+import { Age, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
 import { type Objects, all, cluster } from "../store.js";
 import { Table } from "../table.js";
 import type { Disk, HostLoss, Host, HostDetail, Summary } from "../types.js";
 import { UpdateProgress, UpgradeReminder } from "../update.js";
+import { Card, Notice, ObjectPage } from "./object.js";
 import { HostedVms } from "./vm-list.js";
 
 /** Describes a drive from its SMART data. */
@@ -76,59 +77,91 @@ function Guard({ of: { guard, name } }: { of: Host }) {
   );
 }
 
-export function HostPage({ id }: { id: string }) {
-  const host = all("host").find((host) => String(host.id) === id || host.name === id);
-  const detail = useAnswer<HostDetail>(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`);
-  const live = useCurrent<HostDetail>(`/hosts/${encodeURIComponent(id)}`)?.live;
-  const [hardware, load] = [detail.is?.hardware, live?.load ?? undefined];
-  const files = detail.is?.encryption;
+const Disks = ({ host }: { host: Host }) => (
+  <Section title="Disks" tools={cluster.value?.answered_by === host.id && <Creations of="disk" />}>
+    <Table rows={all("disk").filter((disk) => disk.host === host.id)} id={(disk) => disk.id} empty="No disks." sort="path"
+      act={(disk: Objects["disk"]) => <ActionMenu of="disk" it={disk} name={file(disk.path)} />}
+      columns={[
+        { title: "Path", by: (disk) => disk.path },
+        { title: "State", by: diskState, show: (disk) => <State of={diskState(disk)} /> },
+        { title: "Used", by: (disk) => disk.free, show: (disk) => <UsageBar free={disk.free} size={disk.size} /> },
+        { title: "Free", by: (disk) => disk.free, show: (disk) => bytes(disk.free), right: true, wide: true },
+        { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
+        { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
+        { title: "Journal", by: (disk) => disk.journal?.fill_percent ?? -1, show: ({ journal }) => journal && <span title={`The share that copies and snapshots fill. The journal has ${bytes(journal.size)}.`}>{journal.fill_percent} %</span>, right: true, wide: true },
+        { title: "Encrypted", by: ({ encrypted }) => (encrypted == null ? "" : encrypted ? "yes" : "no"), wide: true },
+        { title: "Drive", by: drive, show: (disk) => <span title={drive(disk)}>{drive(disk)}</span>, wide: true, rare: true, short: true },
+        { title: "Pool", by: (disk) => disk.pool, wide: true },
+        { title: "ID", by: (disk) => disk.id, show: (disk) => <code>{disk.id.slice(0, 8)}</code>, wide: true },
+      ]} />
+  </Section>
+);
+
+function SummaryTab({ host, detail }: { host: Host; detail?: HostDetail }) {
+  const live = useCurrent<HostDetail>(`/hosts/${host.id}`)?.live;
   const placement = [...all("host").map((host) => host.state), ...all("vm").map((vm) => vm.host)];
-  const loss = useAnswer<HostLoss>(`/ha/what-if/${encodeURIComponent(id)}`, placement);
-  if (!host) return <NotFound what="host" name={id} list="/hosts" />;
-  const disks = all("disk").filter((disk) => disk.host === host.id);
+  const loss = useAnswer<HostLoss>(`/ha/what-if/${host.id}`, placement).is;
+  const vms = all("vm").filter((vm) => vm.host === host.id).length;
+  const hardware = detail?.hardware;
+  const load = live?.load ?? undefined;
   return (
     <>
-      <header class="page one">
-        <h1>{host.name}</h1>
-        {hostState(host)}
-        <Buttons of="host" it={host} />
-      </header>
-      <Facts of={[
-        ["CPU", hardware && <><LoadBar percent={load?.cpu_percent} label="CPU in use" /> <small>of {count(hardware.cpus, "CPU")}</small></>],
-        ["Memory", hardware && <><LoadBar percent={load && (100 * load.memory_used) / hardware.memory} label="memory in use" /> <small>of {bytes(hardware.memory)}</small></>],
-        ["Given to VMs", bytes(memory(host))], ["Processor", hardware?.processor], ["CPU models", hardware?.models.join(", ")],
-        ["Version", live ? `Holdfast ${live.version}` : <Unknown />], ["Kernel", live?.kernel],
-        ["QEMU", hardware && (hardware.qemu ? `${hardware.qemu}, ${hardware.kvm ? "with" : "without"} KVM` : "not installed")],
-        ["Host ID", host.id], ["Address", host.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
-        ["Owns", `${host.owned_segments} segments`], ["Copies", host.copies], ["iSCSI and NBD sessions", detail.is?.sessions.length],
-        ["Votes", host.voter ? "yes" : "no"], ["Failure domain", host.failure_domain], ["Fault", host.fault],
-        ["Data directory", files && encryption(files.data_directory)], ["Swap space", files && (files.swap == null ? "none" : encryption(files.swap))],
-        ["If it fails", host.state === "up" && loss.is && failover(loss.is)],
-      ]} />
-      <Section title="Disks" tools={cluster.value?.answered_by === host.id && <Creations of="disk" />}>
-        <Table rows={disks} id={(disk) => disk.id} empty="No disks." sort="path"
-          act={(disk: Objects["disk"]) => <ActionMenu of="disk" it={disk} name={file(disk.path)} />}
-          columns={[
-            { title: "Path", by: (disk) => disk.path },
-            { title: "State", by: diskState, show: (disk) => <State of={diskState(disk)} /> },
-            { title: "Used", by: (disk) => disk.free, show: (disk) => <UsageBar free={disk.free} size={disk.size} /> },
-            { title: "Free", by: (disk) => disk.free, show: (disk) => bytes(disk.free), right: true, wide: true },
-            { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
-            { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
-            { title: "Journal", by: (disk) => disk.journal?.fill_percent ?? -1, show: ({ journal }) => journal && <span title={`The share that copies and snapshots fill. The journal has ${bytes(journal.size)}.`}>{journal.fill_percent} %</span>, right: true, wide: true },
-            { title: "Encrypted", by: ({ encrypted }) => (encrypted == null ? "" : encrypted ? "yes" : "no"), wide: true },
-            { title: "Drive", by: drive, wide: true },
-            { title: "Pool", by: (disk) => disk.pool, wide: true },
-            { title: "ID", by: (disk) => disk.id, show: (disk) => <code>{disk.id.slice(0, 8)}</code>, wide: true },
-          ]} />
-      </Section>
-      <Section title="Guard"><Guard of={host} /></Section>
-      <Section title="VMs">
-        <HostedVms host={host.id} />
-      </Section>
+      <div class="cards">
+        <Card title="Now" of={[
+          ["CPU", hardware && <><LoadBar percent={load?.cpu_percent} label="CPU in use" /> <small>of {count(hardware.cpus, "CPU")}</small></>],
+          ["Memory", hardware && <><LoadBar percent={load && (100 * load.memory_used) / hardware.memory} label="memory in use" /> <small>of {bytes(hardware.memory)}</small></>],
+          ["VMs", vms ? <a href={`/hosts/${host.id}?tab=vms`}>{vms}, with {bytes(memory(host))} of memory</a> : "none"],
+        ]} />
+        <Card title="In the cluster" of={[
+          ["If it fails", host.state === "up" && loss && failover(loss)], ["Votes", host.voter ? "yes" : "no"], ["Domain", host.failure_domain], ["Address", host.address],
+        ]} />
+        <Card title="Software" of={[["Version", live ? `Holdfast ${live.version}` : <Unknown />], ["Kernel", live?.kernel]]} />
+      </div>
+      <Disks host={host} />
       <Charts of={`host:${host.id}`} />
-      <History type="host" id={String(host.id)} again={host.state} />
     </>
   );
 }
 
+function HardwareTab({ host, detail }: { host: Host; detail?: HostDetail }) {
+  const { hardware, encryption: files } = detail ?? {};
+  return (
+    <div class="cards settings">
+      <Card title="Processor" of={[
+        ["Model", hardware?.processor ?? <Unknown />], ["CPU models", hardware?.models.join(", ")],
+        ["QEMU", hardware && (hardware.qemu ? `${hardware.qemu}, ${hardware.kvm ? "with" : "without"} KVM` : "not installed")],
+      ]} />
+      <Card title="Storage" of={[
+        ["Owns", count(host.owned_segments, "segment")], ["Copies", host.copies],
+        ["Data directory", files && encryption(files.data_directory)], ["Swap space", files && (files.swap == null ? "none" : encryption(files.swap))],
+      ]} />
+      <Card title="Network" of={[
+        ["Host ID", host.id], ["API and console", detail?.api], ["iSCSI", detail?.iscsi], ["NBD", detail?.nbd], ["Client sessions", detail?.sessions.length],
+      ]} />
+    </div>
+  );
+}
+
+export function HostPage({ id }: { id: string }) {
+  const host = all("host").find((host) => String(host.id) === id || host.name === id);
+  const detail = useAnswer<HostDetail>(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`).is;
+  if (!host) return <NotFound what="host" name={id} list="/hosts" />;
+
+  const notices = (
+    <>
+      {host.fault && <Notice tone="critical"><b>Fault</b> <Text of={host.fault} /></Notice>}
+      {host.quarantine_reason && <Notice>The host is the last choice for VMs, because {host.quarantine_reason}.</Notice>}
+      {!!host.guard?.total && <Notice>The guard has <a href={`/hosts/${host.id}?tab=guard`}>{count(host.guard.total, "open finding")}</a>.</Notice>}
+    </>
+  );
+  return (
+    <ObjectPage type="host" it={host} name={host.name} state={hostState(host)} notices={notices} alarmsOf={[`/hosts/${host.id}`]}
+      tabs={{
+        summary: <SummaryTab host={host} detail={detail} />,
+        vms: <HostedVms host={host.id} />,
+        hardware: <HardwareTab host={host} detail={detail} />,
+        guard: <Section title="Guard"><Guard of={host} /></Section>,
+        events: <History type="host" id={String(host.id)} again={host.state} />,
+      }} />
+  );
+}

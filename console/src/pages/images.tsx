@@ -1,11 +1,12 @@
 // The list of images, and the page of an image with the VMs that use it.
-import { ActionMenu, Buttons, Creations } from "../actions.js";
+import { ActionMenu, Creations } from "../actions.js";
 import { bytes } from "../format.js";
-import { Age, Facts, NotFound, State } from "../parts.js";
+import { Age, NotFound, State } from "../parts.js";
 import { all, one } from "../store.js";
 import { Table } from "../table.js";
-import type { Image } from "../types.js";
+import type { Image, Template } from "../types.js";
 import { settingFacts } from "../vm-settings.js";
+import { Card, ObjectPage } from "./object.js";
 import { UsedBy } from "./vm-list.js";
 
 const kind = (image: Image) => (image.template ? "template" : image.kind === "iso" ? "ISO" : "disk");
@@ -27,29 +28,35 @@ export const Images = () => (
     ]} />
 );
 
+const SummaryTab = ({ image }: { image: Image }) => (
+  <>
+    <div class="cards">
+      <Card title="Image" of={[["Kind", kind(image)], ["Size", bytes(image.size)], ["Volume", <a href={`/volumes/${image.volume}`}>{image.volume}</a>]]} />
+      <Card title="Origin" of={[
+        ["Source", image.source], ["Checksum", image.checksum ? <span title={image.checksum}>{image.checksum.slice(0, 17)}…</span> : "not verified"],
+        ["Created", <Age at={image.created_ms} />],
+      ]} />
+    </div>
+    {(image.kind === "iso" || image.inserted_in.length > 0) && <UsedBy title="VMs that have it in a CD-ROM drive" names={image.inserted_in} />}
+    {(image.kind === "disk" || image.vms.length > 0) && <UsedBy title="VMs created from it" names={image.vms} />}
+  </>
+);
+
+const HardwareTab = ({ of }: { of: Template }) => (
+  <div class="cards settings">
+    <Card title="Devices" of={[
+      ["Disks", of.disks.map((disk) => `${bytes(disk.size)} (${disk.bus})`).join(", ")],
+      ["Networks", of.interfaces.map((it) => `${it.network} (${it.model})`).join(", ")],
+    ]} />
+    <Card title="Settings" of={settingFacts(of)} />
+  </div>
+);
+
 export function ImagePage({ name }: { name: string }) {
   const image = one("image", name);
   if (!image) return <NotFound what="image" name={name} list="/images" />;
   return (
-    <>
-      <header class="page one">
-        <h1>{name}</h1>
-        {state(image)}
-        <Buttons of="image" it={image} />
-      </header>
-      <Facts of={[
-        ["Kind", kind(image)], ["Size", bytes(image.size)], ["Volume", <a href={`/volumes/${image.volume}`}>{image.volume}</a>],
-        ["Created", <Age at={image.created_ms} />], ["Source", image.source], ["Checksum", image.checksum ? <span title={image.checksum}>{image.checksum.slice(0, 17)}…</span> : "not verified"],
-      ]} />
-      {image.template && (
-        <Facts of={[
-          ["Disks", image.template.disks.map((disk) => `${bytes(disk.size)} (${disk.bus})`).join(", ")],
-          ["Networks", image.template.interfaces.map((it) => `${it.network} (${it.model})`).join(", ")],
-          ...settingFacts(image.template),
-        ]} />
-      )}
-      {(image.kind === "iso" || image.inserted_in.length > 0) && <UsedBy title="VMs that have it in a CD-ROM drive" names={image.inserted_in} />}
-      {(image.kind === "disk" || image.vms.length > 0) && <UsedBy title="VMs created from it" names={image.vms} />}
-    </>
+    <ObjectPage type="image" it={image} name={name} state={state(image)}
+      tabs={{ summary: <SummaryTab image={image} />, hardware: image.template && <HardwareTab of={image.template} /> }} />
   );
 }

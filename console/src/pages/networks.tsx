@@ -1,11 +1,12 @@
 // The list of networks with the network check, and the page of a network with its VMs.
-import { ActionMenu, Buttons, Creations } from "../actions.js";
+import { ActionMenu, Creations } from "../actions.js";
 import { count } from "../format.js";
 import { NetworkChecks } from "../network-check.js";
-import { Age, Facts, NotFound, Section, State, Text } from "../parts.js";
+import { Age, HostLink, NotFound, State, Text } from "../parts.js";
 import { all, hostName, one } from "../store.js";
 import { Table } from "../table.js";
 import type { Network } from "../types.js";
+import { Card, Notice, ObjectPage } from "./object.js";
 import { UsedBy } from "./vm-list.js";
 
 const vlan = (network: Network) => (network.trunk ? `trunk ${network.trunk}` : String(network.vlan ?? "untagged"));
@@ -28,30 +29,22 @@ export const Networks = () => (
   </>
 );
 
+const SummaryTab = ({ network }: { network: Network }) => (
+  <>
+    <div class="cards">
+      <Card title="Connection" of={[["Bridge", network.bridge], ["Device", network.uplink], ["VLAN", vlan(network)]]} />
+      <Card title="In the cluster" of={[["Hosts", network.hosts.map(hostName).join(", ") || "none"], ["Created", <Age at={network.created_ms} />]]} />
+    </div>
+    <UsedBy title="VMs" names={network.vms} />
+  </>
+);
+
 export function NetworkPage({ name }: { name: string }) {
   const network = one("network", name);
   if (!network) return <NotFound what="network" name={name} list="/networks" />;
-  return (
-    <>
-      <header class="page one">
-        <h1>{name}</h1>
-        {state(network)}
-        <Buttons of="network" it={network} />
-      </header>
-      <Facts of={[
-        ["Bridge", network.bridge], ["Device", network.uplink], ["VLAN", vlan(network)],
-        ["Created", <Age at={network.created_ms} />], ["Hosts", network.hosts.map(hostName).join(", ")],
-      ]} />
-      {network.missing.length > 0 && (
-        <Section title="Hosts that lack it">
-          <Table rows={network.missing} id={({ host }) => host} empty="" texts
-            columns={[
-              { title: "Host", by: ({ host }) => hostName(host), show: ({ host }) => <a href={`/hosts/${host}`}>{hostName(host)}</a> },
-              { title: "Reason", by: ({ reason }) => reason, show: ({ reason }) => <Text of={reason} />, grow: true },
-            ]} />
-        </Section>
-      )}
-      <UsedBy title="VMs" names={network.vms} />
-    </>
-  );
+
+  const hostsWith = (reason: string) => network.missing.filter((it) => it.reason === reason).map(({ host }, at) => <>{at > 0 && ", "}<HostLink id={host} /></>);
+  const reasons = new Set(network.missing.map(({ reason }) => reason));
+  const notices = [...reasons].map((reason) => <Notice key={reason}>Missing on {hostsWith(reason)}: <Text of={reason} /></Notice>);
+  return <ObjectPage type="network" it={network} name={name} state={state(network)} notices={notices} tabs={{ summary: <SummaryTab network={network} /> }} />;
 }

@@ -5,11 +5,12 @@ import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
 import { History } from "../history.js";
-import { Age, Facts, NotFound, Section, State } from "../parts.js";
+import { Age, NotFound, Section, State } from "../parts.js";
 import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
 import { all, cluster, hostName, one, may, type Objects } from "../store.js";
 import { Table } from "../table.js";
 import type { RollbackState, SegmentCopy, VolumeDetail } from "../types.js";
+import { Card, Notice, ObjectPage } from "./object.js";
 
 /** Maps each volume to its VM or image, so that a list needs only one pass. */
 function owners(): Map<string, string> {
@@ -50,13 +51,30 @@ const Copy = ({ of: { host, state, resync } }: { of: SegmentCopy }) => (
   </State>
 );
 
-/** The sections that need a role in the whole cluster. */
-function Details({ volume }: { volume: Objects["volume"] }) {
-  const { name } = volume;
+/** Fetches the details of a volume. They need a role in the whole cluster. */
+function useDetail(volume: Objects["volume"]): Partial<VolumeDetail> {
   // Reload the segments when the cluster map changes, and poll while a copy resyncs.
   const again = `${volume.revision} ${volume.health} ${volume.reservations_version} ${JSON.stringify(cluster.value?.segments)}`;
-  const detail = useAnswer<VolumeDetail>(`/volumes/${encodeURIComponent(name)}`, again);
-  const { segments = [], sessions = [], urls = [], reservations } = detail.is ?? {};
+  return useAnswer<VolumeDetail>(`/volumes/${encodeURIComponent(volume.name)}`, again).is ?? {};
+}
+
+function CopiesTab({ volume }: { volume: Objects["volume"] }) {
+  const { segments = [] } = useDetail(volume);
+  return (
+    <Section title="Segments">
+      <Table rows={segments} id={(segment) => segment.index} empty="Loading…"
+        columns={[
+          { title: "Segment", by: (segment) => segment.index },
+          { title: "Owner", by: (segment) => hostName(segment.owner) },
+          { title: "Copies", by: () => "", show: (segment) => <span class="copies">{segment.copies.map((copy) => <Copy key={copy.disk} of={copy} />)}</span>, grow: true },
+          { title: "Epoch", by: (segment) => segment.granted_epoch, show: (segment) => (segment.active_epoch === segment.granted_epoch ? segment.granted_epoch : `${segment.active_epoch} → ${segment.granted_epoch}`), right: true, wide: true },
+        ]} />
+    </Section>
+  );
+}
+
+function ClientsTab({ volume }: { volume: Objects["volume"] }) {
+  const { sessions = [], urls = [], reservations } = useDetail(volume);
   return (
     <>
       {reservations && (
@@ -70,17 +88,6 @@ function Details({ volume }: { volume: Objects["volume"] }) {
             ]} />
         </Section>
       )}
-      <Snapshots of={{ type: "volume", name, id: volume.id }} volumes={[name]} tools={<Buttons of="volume" it={volume} part="snapshots" />} />
-      <BackupSummary of={{ type: "volume", name, id: volume.id }} tools={<Buttons of="volume" it={volume} part="backups" />} />
-      <Section title="Segments">
-        <Table rows={segments} id={(segment) => segment.index} empty="Loading…"
-          columns={[
-            { title: "Segment", by: (segment) => segment.index },
-            { title: "Owner", by: (segment) => hostName(segment.owner) },
-            { title: "Copies", by: () => "", show: (segment) => <span class="copies">{segment.copies.map((copy) => <Copy key={copy.disk} of={copy} />)}</span>, grow: true },
-            { title: "Epoch", by: (segment) => segment.granted_epoch, show: (segment) => (segment.active_epoch === segment.granted_epoch ? segment.granted_epoch : `${segment.active_epoch} → ${segment.granted_epoch}`), right: true, wide: true },
-          ]} />
-      </Section>
       <Section title="Initiators">
         <Table rows={sessions} id={(session) => `${session.host} ${session.initiator}`} empty="No initiators are connected."
           columns={[
@@ -101,28 +108,38 @@ function Details({ volume }: { volume: Objects["volume"] }) {
   );
 }
 
-export function Volume({ name }: { name: string }) {
-  const volume = one("volume", name);
-  if (!volume) return <NotFound what="volume" name={name} list="/volumes" />;
+function SummaryTab({ volume }: { volume: Objects["volume"] }) {
   const owner = ownerOf(volume);
   return (
     <>
-      <header class="page one">
-        <h1>{volume.name}</h1>
-        <State of={volume.health} />
-        <RollbackMark of={volume.rollback} />
-        <Buttons of="volume" it={volume} />
-      </header>
-      <Facts of={[
-        ["Size", bytes(volume.size)], ["Copies", volume.copies], ["Pool", volume.pool],
-        ["Used by", owner && (one("vm", owner) ? <a href={`/vms/${owner}`}>{owner}</a> : `image ${owner}`)],
-        ["Clone of", volume.origin && <Origin of={volume.origin} />],
-        ["Losses", !!volume.lost_segments && <>Blocks were given up in a salvage. <code>holdfast volume losses {volume.name}</code> lists those that are still unreadable.</>],
-        ["Created", <Age at={volume.created_ms} />],
-      ]} />
-      {may("viewer") && <Details volume={volume} />}
+      <div class="cards">
+        <Card title="Storage" of={[["Size", bytes(volume.size)], ["Pool", volume.pool], ["Copies", volume.copies], ["Snapshots", volume.snapshots]]} />
+        <Card title="Use" of={[
+          ["Used by", !owner ? "no VM" : one("vm", owner) ? <a href={`/vms/${owner}`}>{owner}</a> : `image ${owner}`],
+          ["Clone of", volume.origin && <Origin of={volume.origin} />],
+          ["Created", <Age at={volume.created_ms} />],
+        ]} />
+      </div>
       <Charts of={`volume:${volume.name}`} />
-      <History type="volume" id={volume.name} again={[volume.health, volume.reservations_version]} />
     </>
+  );
+}
+
+export function Volume({ name }: { name: string }) {
+  const volume = one("volume", name);
+  if (!volume) return <NotFound what="volume" name={name} list="/volumes" />;
+
+  const named = { type: "volume", name, id: volume.id } as const;
+  const losses = !!volume.lost_segments && <Notice>Blocks were given up in a salvage. <code>holdfast volume losses {name}</code> lists those that are still unreadable.</Notice>;
+  return (
+    <ObjectPage type="volume" it={volume} name={name} state={<><State of={volume.health} /><RollbackMark of={volume.rollback} /></>} notices={losses}
+      tabs={{
+        summary: <SummaryTab volume={volume} />,
+        snapshots: may("viewer") && <Snapshots of={named} volumes={[name]} tools={<Buttons of="volume" it={volume} part="snapshots" />} />,
+        backups: may("viewer") && <BackupSummary of={named} tools={<Buttons of="volume" it={volume} part="backups" />} />,
+        copies: may("viewer") && <CopiesTab volume={volume} />,
+        clients: may("viewer") && <ClientsTab volume={volume} />,
+        events: <History type="volume" id={name} again={[volume.health, volume.reservations_version]} />,
+      }} />
   );
 }

@@ -238,6 +238,22 @@ pub(crate) fn click(browser: &mut Browser, within: &str, text: &str) {
     until(&format!("{text} is clicked"), LIMIT, || browser.evaluate(&script) == 1);
 }
 
+/// Chooses an action from a menu in the head of an object's page.
+fn choose(browser: &mut Browser, menu: &str, action: &str) {
+    click(browser, "header.page", menu);
+    click(browser, "[role=menu]", action);
+}
+
+/// Waits for an element that matches the CSS selector, and clicks it.
+fn click_on(browser: &mut Browser, selector: &str) {
+    let script = format!("[document.querySelector({selector:?})].some((it) => (it?.click(), it))");
+    until(&format!("{selector} is clicked"), LIMIT, || browser.evaluate(&script) == true);
+}
+
+pub(crate) fn open_tab(browser: &mut Browser, tab: &str) {
+    click_on(browser, &format!(".tabs a[href$='?tab={tab}']"));
+}
+
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn the_console_undoes_writes_and_a_deletion() {
@@ -249,12 +265,15 @@ fn the_console_undoes_writes_and_a_deletion() {
     browser.open(&link(&cluster, 1, "admin"));
     browser.wait_text(&["All is well", "1 host up", "1 volume healthy"]);
 
-    browser.open(&format!("https://{}:7402/volumes/{VOLUME}", cluster.address(1)));
+    browser.open(&format!("https://{}:7402/volumes/{VOLUME}?tab=snapshots", cluster.address(1)));
     click(&mut browser, "main", "Take snapshot…");
     browser.wait_text(&["defaults to the current time"]);
     browser.evaluate("document.querySelector('dialog [name=name]').value = 'Before update'");
     click(&mut browser, "dialog[open]", "Take snapshot");
-    browser.wait_text(&["before-update is taken", "Before update", "manual", " ago"]);
+    browser.wait_text(&["before-update is taken", "Before update", "manual"]);
+    open_tab(&mut browser, "summary");
+    browser.wait_text(&[" ago"]);
+    open_tab(&mut browser, "snapshots");
 
     cluster.fill(VOLUME, 0..8, 2);
     click(&mut browser, "main", "Roll back…");
@@ -268,7 +287,7 @@ fn the_console_undoes_writes_and_a_deletion() {
         browser.evaluate(tasks)["total"] == 1
     });
 
-    click(&mut browser, "header.page", "Delete…");
+    choose(&mut browser, "More", "Delete…");
     browser.wait_text(&["restore it for 7 days"]);
     click(&mut browser, "dialog[open]", "Delete");
     browser.wait_text(&["is in the bin"]);
@@ -319,6 +338,45 @@ fn the_console_installs_and_removes_a_certificate() {
     assert_same_origin(&browser, &cluster, 1);
 }
 
+/// The VM runs on the only host, so nothing protects it. An operator sees its screen, and a viewer does not.
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_summary_of_a_vm_fits_the_window_and_shows_its_screen_only_to_operators() {
+    let cluster = Cluster::start(1);
+    cluster.run(1, "vm create web --disk 1M --memory 64M");
+    cluster.run(1, "vm start web");
+    cluster.wait_vm_runs("web", None);
+
+    let mut browser = Browser::start();
+    browser.emulate_screen(1280, 800, false);
+    let visit = |browser: &mut Browser, role: &str| {
+        browser.open(&link(&cluster, 1, role));
+        browser.wait_text(&["1 host up", role]);
+        browser.open(&format!("https://{}:7402/vms/web", cluster.address(1)));
+        browser.wait_text(&["Addresses", "of 64 MiB", "not protected", "no policy covers it"]);
+    };
+
+    visit(&mut browser, "viewer");
+    assert_eq!(browser.evaluate("fetch('/v1/vms/web/thumbnail').then((answer) => answer.status)"), 403);
+    assert_eq!(browser.evaluate("document.querySelectorAll('.screen, header.page button').length"), 0);
+
+    visit(&mut browser, "operator");
+    let is_drawn = "document.querySelector('.screen img')?.decode().then(() => true, () => false)";
+    until("the picture is drawn", LIMIT, || browser.evaluate(is_drawn) == true);
+    assert_eq!(browser.evaluate("document.querySelector('.screen img').naturalWidth <= 480"), true);
+    assert_eq!(
+        browser.evaluate("document.querySelector('.cards').getBoundingClientRect().bottom < 800"),
+        true
+    );
+    assert!(cluster.events("screen-opened").is_empty(), "a look at the page is no session");
+
+    click(&mut browser, "header.page", "Power");
+    let dangerous =
+        "[...document.querySelectorAll('[role=menu] hr ~ button')].map((it) => it.innerText).join()";
+    until("the dangerous actions are apart", LIMIT, || browser.evaluate(dangerous) == "Reset…,Stop…");
+    assert_same_origin(&browser, &cluster, 1);
+}
+
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn the_console_shows_the_network_check() {
@@ -346,11 +404,11 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
     install_vm_from_uploaded_iso(&mut browser, &cluster);
     change_hardware(&mut browser, &cluster);
 
-    click(&mut browser, "header.page", "Tags and note…");
+    choose(&mut browser, "Edit", "Tags and note…");
     submit(&mut browser, "field('tags').value = 'prod, shop'; field('note').value = 'Ask Ada'", "Save");
     browser.wait_text(&["prod, shop", "Ask Ada"]);
 
-    click(&mut browser, "header.page", "Rename…");
+    choose(&mut browser, "Edit", "Rename…");
     submit(&mut browser, "field('name').value = 'www'", "Rename");
     browser.wait_text(&["Ask Ada", "www"]);
     assert_eq!(cluster.vm("www")["tags"], serde_json::json!(["prod", "shop"]));
@@ -363,7 +421,7 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
     assert_eq!(browser.evaluate("document.querySelectorAll('main .tools button').length"), 1);
 
     browser.open(&format!("https://{}:7402/hosts/1", cluster.address(1)));
-    click(&mut browser, "header.page", "Rename…");
+    choose(&mut browser, "Edit", "Rename…");
     submit(&mut browser, "field('name').value = 'kvm7'", "Rename");
     browser.wait_text(&["kvm7", concat!("Holdfast ", env!("CARGO_PKG_VERSION"))]);
     assert_same_origin(&browser, &cluster, 1);
@@ -371,7 +429,7 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
 
 /// A colleague changes the note of `www` while the form for it is open.
 fn refuse_outdated_form(browser: &mut Browser, cluster: &Cluster) {
-    click(browser, "header.page", "Tags and note…");
+    choose(browser, "Edit", "Tags and note…");
     enter(browser, "dialog [name=note]", "mine");
     cluster.run(1, "vm set www --note theirs");
     click(browser, "dialog[open]", "Save");
@@ -384,7 +442,8 @@ fn refuse_outdated_form(browser: &mut Browser, cluster: &Cluster) {
 /// the screen of `erp` must then follow that VM to its new name.
 fn delete_vm_whose_name_has_moved(browser: &mut Browser, cluster: &Cluster) {
     let kept = cluster.vm("erp")["id"].clone();
-    click(browser, "header.page", "Delete…");
+    open_tab(browser, "hardware");
+    choose(browser, "More", "Delete…");
     browser.wait_text(&["Delete permanently"]);
     browser.evaluate("document.querySelector('dialog [name=now]').click()");
     browser.wait_text(&["Type www to confirm"]);
@@ -488,15 +547,17 @@ fn install_vm_from_uploaded_iso(browser: &mut Browser, cluster: &Cluster) {
         serde_json::json!([true, true, true, false, "sata"])
     );
 
+    open_tab(browser, "hardware");
     browser.wait_text(&["Secure Boot", "TPM", "Freeze for backups"]);
     browser.open(&format!("https://{}:7402/images/setup-1", cluster.address(1)));
     browser.wait_text(&["Setup 1.iso", "erp"]);
 }
 
-/// Changes the firmware, CD-ROM, boot order, disk bus and adapter model of the VM `web`.
+/// Changes the firmware, CD-ROM, boot order, disk bus and adapter model of the VM `web`. Then changes its CPUs and its
+/// disk's size in place, which must leave the other settings alone.
 fn change_hardware(browser: &mut Browser, cluster: &Cluster) {
-    browser.open(&format!("https://{}:7402/vms/web", cluster.address(1)));
-    click(browser, "header.page", "Change…");
+    browser.open(&format!("https://{}:7402/vms/web?tab=hardware", cluster.address(1)));
+    choose(browser, "Edit", "Change…");
     submit(
         browser,
         "field('uefi').click(); field('memory').value = '256M';
@@ -512,6 +573,14 @@ fn change_hardware(browser: &mut Browser, cluster: &Cluster) {
         });
         submit(browser, &format!("field('{field}').value = '{value}'"), "Change");
     }
+
+    click_on(browser, "[data-setting=CPUs]:enabled");
+    submit(browser, "field('cpus').value = '2'", "Change");
+    click_on(browser, "[data-setting='size of web']:enabled");
+    submit(browser, "field('size').value = '48M'", "Resize");
+    browser.wait_text(&["48 MiB"]);
+    open_tab(browser, "summary");
+    browser.wait_text(&["2 CPUs", "No picture: the VM is stopped", "no policy covers it"]);
 
     let vm = cluster.json(1, &["vm", "show", "web"]);
     let hardware = serde_json::json!([
@@ -558,7 +627,7 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
         assert_eq!(*unconfirmed, button == "Later");
     }
 
-    browser.open(&format!("https://{}:7402/volumes/{VOLUME}", cluster.address(1)));
+    browser.open(&format!("https://{}:7402/volumes/{VOLUME}?tab=backups", cluster.address(1)));
     browser.wait_text(&["keeping 12 monthly"]);
     click(&mut browser, "main", "Change policy offsite…");
     browser.wait_text(&["Keep monthly"]);

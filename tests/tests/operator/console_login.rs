@@ -1,6 +1,6 @@
 //! Tests the console's login form, its pages for people, and the view of a role on a tag. See `console.rs` for the browser.
 
-use crate::console::{assert_same_origin, click, enter, link};
+use crate::console::{assert_same_origin, click, enter, link, open_tab};
 use holdfast_tests::browser::Browser;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::until;
@@ -63,8 +63,19 @@ fn add_carol(admin: &mut Browser) {
 /// Visits each page that the console offers, starting on the VM's page. No page may show the other VM, and no request may
 /// be refused.
 fn assert_sees_only_the_office(carol: &mut Browser) {
-    carol.wait_text(&["No snapshots", "Not backed up", "Take snapshot…"]);
-    assert_eq!(text_of(carol, "header.page button"), "Start");
+    for (tab, words) in [
+        ("hardware", &["Boot order"][..]),
+        ("snapshots", &["No snapshots", "Take snapshot…"]),
+        ("backups", &["Not backed up"]),
+        ("summary", &["Failover", "no policy covers it"]),
+    ] {
+        open_tab(carol, tab);
+        carol.wait_text(words);
+    }
+    assert_eq!(text_of(carol, "header.page button"), "Start,Protect");
+    click(carol, "header.page", "Protect");
+    carol.wait_text(&["Take snapshot…"]);
+    assert_eq!(text_of(carol, "[role=menuitem]"), "Take snapshot…,Back up now…");
     assert_eq!(
         text_of(carol, "nav > a:not(.brand) > span"),
         "VMs,Volumes,Backups,Bin,Alarms,Tasks,Events,Settings"
@@ -73,7 +84,8 @@ fn assert_sees_only_the_office(carol: &mut Browser) {
     for (path, words) in [
         ("/", &["Uptime", "desk"][..]),
         ("/volumes", &["Used by", "desk"]),
-        ("/volumes/desk", &["What happened"]),
+        ("/volumes/desk", &["Statistics"]),
+        ("/volumes/desk?tab=events", &["What happened"]),
         ("/backups", &["No backups yet"]),
         ("/bin", &["The bin is empty"]),
         ("/alarms", &[]),

@@ -10,12 +10,17 @@ use holdfast_tests::{record_measurement, until};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-const PAGES: [&str; 20] = [
+const PAGES: [&str; 25] = [
     "/",
     "/hosts",
+    "/hosts/1",
     "/vms",
+    "/vms/web",
+    "/vms/web?tab=hardware",
     "/volumes",
+    "/volumes/by-keyboard",
     "/images",
+    "/images/tiny",
     "/networks",
     "/placement",
     "/backups",

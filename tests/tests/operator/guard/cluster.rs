@@ -105,6 +105,7 @@ fn the_page_of_a_host_shows_its_findings() {
     browser.open(cluster.json(1, &["web-console"])["url"].as_str().expect("a link has a URL"));
     browser.wait_text(&["All is well"]);
     browser.evaluate("document.querySelector('a[href=\"/hosts/1\"]').click()");
+    crate::console::open_tab(&mut browser, "guard");
     browser.wait_text(&["No guard has run on this host"]);
     let tree = guard_of(&cluster, 1);
     browser.wait_text(&["No open findings"]);

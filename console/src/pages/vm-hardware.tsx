@@ -1,0 +1,185 @@
+// The hardware tab of a VM's page: its disks, its interfaces and its settings. Each has its own button for a change.
+import type { ComponentChildren } from "preact";
+import { type Action, Buttons, offered, startAction } from "../actions.js";
+import { changeSettings } from "../actions/vms.js";
+import { resize } from "../actions/volumes.js";
+import { Refused, callApi, objectPath, objectSegment } from "../api.js";
+import { openDialog } from "../dialog.js";
+import { bytes } from "../format.js";
+import { Icon } from "../icons.js";
+import { Section, State } from "../parts.js";
+import { mayOn, permits } from "../rights.js";
+import { startOrderFacts } from "../start-order.js";
+import { all, readOnlyReason, may, one } from "../store.js";
+import { Table } from "../table.js";
+import type { Allowance, Vm, VmDisk, VmInterface, VmSettings } from "../types.js";
+import { busField, modelField, settingFacts } from "../vm-settings.js";
+import { Card, unlessReadOnly } from "./object.js";
+
+/** Shows a value. It is a button that starts `action`, if the user may change it. */
+function Changeable<T>({ what, action, it, children }: { what: string; action?: Action<T>; it?: T; children: ComponentChildren }) {
+  const isOffered = action && it && permits(action, it) && (action.fits?.(it) ?? true);
+  if (!isOffered) return <>{children}</>;
+  return (
+    <button class="changeable" data-setting={what} {...unlessReadOnly()} onClick={() => startAction(action, it)}>
+      <span class="hidden">Change {what}: </span>{children}<Icon of="edit" />
+    </button>
+  );
+}
+
+const DiskSize = ({ of: { volume, size } }: { of: VmDisk }) => (
+  <Changeable what={`size of ${volume}`} action={resize} it={one("volume", volume)}>{bytes(size)}</Changeable>
+);
+
+const FIRMWARE = ["uefi", "secure_boot", "tpm"];
+
+/** The cards of settings. Each row has its name in `settingFacts`, the title of its form, and the form's fields. */
+const SETTINGS: Record<string, [fact: string, title: string, fields: string[]][]> = {
+  "CPU and memory": [
+    ["CPUs", "CPUs", ["cpus", "cores_per_socket"]],
+    ["Memory", "Memory", ["memory", "overcommit"]],
+    ["Cores per socket", "CPUs", ["cpus", "cores_per_socket"]],
+    ["CPU model", "CPU model", ["cpu"]],
+  ],
+  Boot: [
+    ["Boot order", "Boot order", ["boot"]],
+    ["CD-ROMs", "CD-ROMs", ["cdrom", "second_cdrom"]],
+    ["Boots with", "Firmware", FIRMWARE],
+    ["Secure Boot", "Firmware", FIRMWARE],
+    ["TPM", "Firmware", FIRMWARE],
+  ],
+  Guest: [
+    ["Guest", "Guest", ["windows"]],
+    ["Freeze for backups", "Freeze for backups", ["freeze"]],
+    ["Physical block size", "Block size", ["physical_block_size"]],
+  ],
+  Failover: [
+    ["If its host fails", "Failover", ["high_availability", "overcommit"]],
+    ["Priority", "Priority", ["priority"]],
+  ],
+};
+
+/** The texts for the settings that `settingFacts` leaves empty. */
+const UNSET: Record<string, string> = { "Cores per socket": "all in one", "CD-ROMs": "none", Guest: "not Windows" };
+
+function Settings({ vm }: { vm: Vm }) {
+  const text = (of: VmSettings, fact: string) => String(new Map(settingFacts(of)).get(fact) ?? "") || UNSET[fact];
+  const row = ([fact, title, fields]: [string, string, string[]]): [string, ComponentChildren] => {
+    const current = text(vm, fact);
+    const next = text(vm.pending_config ?? vm, fact);
+    return [fact, <><Changeable what={fact} action={changeSettings(title, fields)} it={vm}>{current}</Changeable>{next !== current && <small class="reason">{next} at next start</small>}</>];
+  };
+
+  const startOrder = startOrderFacts(vm);
+  const changeStartOrder = offered("vm", vm).find(({ part }) => part === "start-order");
+  return (
+    <div class="cards settings">
+      {Object.entries(SETTINGS).map(([title, rows]) => <Card key={title} title={title} of={rows.map(row)} />)}
+      <Card title="Start order" of={[
+        ["Order", <Changeable what="start order" action={changeStartOrder} it={vm}>{startOrder.some(([, value]) => value) ? "set" : "none"}</Changeable>],
+        ...startOrder,
+      ]} />
+      {vm.host != null && (
+        <Card title="On its host" of={[
+          ["Running CPU", vm.running_cpu && `${vm.running_cpu}${vm.emulated ? ", emulated without KVM" : ""}`],
+          ["Local data", vm.local_data_percent != null && `${vm.local_data_percent} % has a copy on this host`],
+        ]} />
+      )}
+    </div>
+  );
+}
+
+const diskPath = ({ volume }: VmDisk) => `disks/${objectSegment(one("volume", volume) ?? { name: volume })}`;
+
+/** Button that detaches a disk or an interface once the guest releases it. */
+const Remove = ({ vm, what, path }: { vm: Vm; what: string; path: string }) =>
+  mayOn("admin", vm.name) && (
+    <button class="bare" disabled={!!readOnlyReason.value} aria-label={`Detach ${what}`}
+      onClick={() =>
+        openDialog({
+          title: `Detach ${what} from ${vm.name}?`, about: "The device is detached when the guest releases it. No data is deleted.",
+          verb: "Detach", request: () => ["DELETE", `${objectPath("vms", vm)}/${path}`],
+        })
+      }>
+      <Icon of="close" />
+    </button>
+  );
+
+/** Button that changes a disk's bus, or makes it the boot disk. */
+const ChangeDisk = ({ vm, it, path }: { vm: Vm; it: VmDisk; path: string }) =>
+  mayOn("admin", vm.name) && (
+    <button class="bare" disabled={!!readOnlyReason.value} aria-label={`Change disk ${it.volume}`}
+      onClick={() =>
+        openDialog({
+          title: `Change disk ${it.volume} of ${vm.name}`, about: "The change takes effect at the next start. The guest needs a driver for the bus.",
+          fields: [
+            busField(it.pending_bus ?? it.bus),
+            ...(vm.disks[0]?.volume === it.volume ? [] : [{ name: "boot_first", label: "Boot from this disk before the other disks", kind: "check" } as const]),
+          ],
+          verb: "Change",
+          act: async (values) => void (await callApi("PATCH", `${objectPath("vms", vm)}/${path}`, values, vm)),
+        })
+      }>
+      <Icon of="settings" />
+    </button>
+  );
+
+const ALLOWANCES: [Allowance, string][] = [["mac-spoofing", "other MAC addresses"], ["dhcp-server", "DHCP answers"], ["spanning-tree", "spanning tree frames"]];
+
+/** Button that changes an interface's network, model, link, rate limit and filter. */
+const ChangeInterface = ({ vm, it }: { vm: Vm; it: VmInterface }) =>
+  may("admin") && (
+    <button class="bare" disabled={!!readOnlyReason.value} aria-label={`Change interface ${it.mac}`}
+      onClick={() =>
+        openDialog({
+          title: `Change interface ${it.mac} of ${vm.name}`, about: "The change takes effect at once. Only another network adapter waits for the next start.",
+          fields: [
+            { name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)], value: it.network },
+            modelField(it.pending_model ?? it.model),
+            { name: "rate", label: "Rate limit", value: it.rate ? it.rate / 1e6 : undefined, hint: "Mbit/s in each direction; empty for no limit" },
+            { name: "allow", label: "The guest may send", kind: "several", options: ALLOWANCES, value: it.allowed },
+            { name: "down", label: "Take the link down, as if the cable were pulled", kind: "check", value: it.down },
+          ],
+          verb: "Change",
+          act: async ({ network, model, rate: text, allow, down }) => {
+            const rate = Math.round(Number(text ?? 0) * 1e6);
+            if (!Number.isSafeInteger(rate) || rate < 0) throw new Refused(0, "Rate limit: enter a number, like 100", "", "rate");
+            const deny = ALLOWANCES.map(([name]) => name).filter((name) => !(allow as Allowance[]).includes(name));
+            await callApi("PATCH", `${objectPath("vms", vm)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, model, rate, allow, deny, down }, vm);
+          },
+        })
+      }>
+      <Icon of="settings" />
+    </button>
+  );
+
+const interfaceNotes = (it: VmInterface) =>
+  [it.attaching && "changing", it.model !== "virtio" && it.model, it.pending_model && `${it.pending_model} at next start`, it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`,
+    ...Object.entries(it.dropped_frames ?? {}).map(([rule, frames]) => `${frames} frames dropped (${rule})`)].filter(Boolean);
+
+export const VmHardwareTab = ({ vm }: { vm: Vm }) => (
+  <>
+    <div class="beside">
+      <Section title="Disks" tools={<Buttons of="vm" it={vm} part="disks" />}>
+        <Table rows={vm.disks} id={(disk) => disk.volume} empty="No disks."
+          act={(disk) => <><ChangeDisk vm={vm} it={disk} path={diskPath(disk)} /><Remove vm={vm} what={`disk ${disk.volume}`} path={diskPath(disk)} /></>}
+          columns={[
+            { title: "Volume", by: (disk) => disk.volume, show: (disk) => <a href={`/volumes/${disk.volume}`}>{disk.volume}</a> },
+            { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => <State of={disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown")}>{disk.deleting ? "detaching, then deleted" : disk.detaching ? "detaching" : undefined}</State>, wide: true },
+            { title: "Size", by: (disk) => disk.size, show: (disk) => <DiskSize of={disk} />, right: true },
+            { title: "Bus", by: (disk) => disk.bus, show: (disk) => <>{disk.bus}{disk.pending_bus && <div class="dim">{disk.pending_bus} at next start</div>}</>, wide: true },
+          ]} />
+      </Section>
+      <Section title="Networks" tools={<Buttons of="vm" it={vm} part="networks" />}>
+        <Table rows={vm.interfaces} id={(one) => one.mac} empty="No network interfaces."
+          act={(one) => may("admin") && <><ChangeInterface vm={vm} it={one} /><Remove vm={vm} what={`interface ${one.mac}`} path={`interfaces/${one.mac}`} /></>}
+          columns={[
+            { title: "Network", by: (one) => one.network, show: (one) => <>{one.network}{interfaceNotes(one).map((note) => <div class="dim">{note}</div>)}</> },
+            { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || <span class="dim">{one.static_address ? `created with ${one.static_address}` : "not reported by a guest agent"}</span> },
+            { title: "MAC address", by: (one) => one.mac, show: (one) => <code>{one.mac}</code>, wide: true },
+          ]} />
+      </Section>
+    </div>
+    <Settings vm={vm} />
+  </>
+);
