@@ -17,7 +17,7 @@ export const resize: Action<Volume> = {
     openDialog({
       title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,
       fields: [{ name: "size", label: "New size", kind: "size", value: exactBytes(volume.size), required: true }],
-      verb: "Resize", act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resize`, values, volume)),
+      verb: "Resize", request: (values) => ["POST", `${volumePath(volume)}/resize`, values, volume],
     }),
 };
 
