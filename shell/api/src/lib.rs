@@ -64,6 +64,7 @@ pub mod token;
 pub mod trust;
 pub mod update;
 pub mod users;
+pub mod vm_batch;
 pub mod vm_devices;
 pub mod vms;
 pub mod volumes;

@@ -44,6 +44,8 @@ struct RequestState {
     limit: Option<Role>,
     /// The caller's access, as long as only this host's map has confirmed it, and not yet the majority's.
     unconfirmed: Mutex<Option<Lifetime>>,
+    /// The caller's access, for the steps that follow the request.
+    lifetime: OnceLock<Option<Lifetime>>,
     dry_run_map: Mutex<Option<Arc<ClusterMap>>>,
     progress: Arc<Progress>,
     target: OnceLock<Target>,
@@ -65,6 +67,7 @@ pub(crate) struct Context {
 pub(crate) struct ServerState {
     pub(crate) joins: JoinLookup,
     pub(crate) creations: Creations,
+    pub(crate) batches: crate::handlers::vm_batch::Batches,
     pub(crate) imports: crate::handlers::imports::Offers,
     pub(crate) watched: WatchState,
     pub(crate) providers: holdfast_control::access::oidc::Clients,
@@ -104,6 +107,13 @@ impl Context {
         let trial = self.with_request(caller, self.limit(), Arc::default());
         *trial.request.dry_run_map.lock() = Some(map);
         trial
+    }
+
+    /// Returns the context for a later step of this request. The step confirms the caller's access again.
+    pub(crate) fn follow_up(&self) -> Self {
+        let step = self.with_request(self.caller().clone(), self.limit(), Arc::default());
+        step.require_confirmation(self.request.lifetime.get().cloned().flatten());
+        step
     }
 
     /// Returns the role that the request needs, if the caller has it only on some tags.
@@ -159,6 +169,7 @@ impl Context {
 
     /// Makes the request's first change depend on [`Self::confirm_caller`].
     pub(crate) fn require_confirmation(&self, lifetime: Option<Lifetime>) {
+        self.request.lifetime.get_or_init(|| lifetime.clone());
         *self.request.unconfirmed.lock() = lifetime.filter(|_| !self.caller().dry_run);
     }
 

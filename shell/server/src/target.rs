@@ -13,6 +13,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, CommandError, Identity, ObjectType, Selector};
 use holdfast_control::rejection::rejected;
 use holdfast_control::view::{Connectivity, revision_of};
+use holdfast_types::VmId;
 use serde::Serialize;
 use std::sync::Arc;
 
@@ -57,6 +58,14 @@ pub(crate) struct Target {
 }
 
 impl Target {
+    /// Returns the target of a request whose path has the ID of this VM.
+    pub(crate) fn of_vm(map: &ClusterMap, vm: VmId) -> Self {
+        let text = format!("{ID_PREFIX}{}", vm.0);
+        let mut parameter = Parameter { what: Some(ObjectType::Vm), text, found: None };
+        parameter.found = parameter.find(map);
+        Self { parameters: vec![parameter], ..Self::default() }
+    }
+
     /// Returns the path's parameters for the handler. An ID that selects nothing stays as it is.
     pub(crate) fn names(&self) -> Vec<String> {
         let name = |it: &Parameter| match &it.found {

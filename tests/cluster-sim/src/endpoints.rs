@@ -44,6 +44,7 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
     ("They share their handlers with those for a VM.", &[
         "PUT /volumes/{volume}/snapshot-schedule", "DELETE /volumes/{volume}/snapshot-schedule",
     ]),
+    ("They only queue requests that are played for single VMs.", &["POST /vm-batch", "DELETE /vm-batch"]),
     ("Random histories send them, but only after a fault.", &[
         "POST /disks", "POST /hosts/{host}/confirm-off", "POST /hosts/{host}/lost", "POST /domains/{domain}/lost",
     ]),

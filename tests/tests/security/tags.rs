@@ -46,6 +46,7 @@ impl Operation<'_> {
         };
         let body = match self.about["operationId"].as_str().expect("an ID") {
             "postVmActions" => json!({"action": "stop", "names": [vm]}),
+            "postVmBatch" => json!({"names": [vm], "work": {"migrate": {}}}),
             "patchVmsVm" => json!({"cpus": 2}),
             "postVmsVmDisks" | "postVolumesVolumeResize" => json!({"size": 8 << 20}),
             "putVmsVmSnapshotSchedule" => json!({"every_seconds": 86_400, "keep": 3}),
@@ -273,6 +274,7 @@ fn attack(cluster: &Cluster, user: &Client, operation: &Operation, foreign: &Obj
                 "/v1/held-space",
                 "/v1/summary/vms",
                 "/v1/alarms",
+                "/v1/vm-batch",
             ];
             assert!(status == 200 && (answer.contains("mine") || has_no_names.contains(&&*path)), "{said}");
         } else {
@@ -298,6 +300,7 @@ fn escalate(user: &Client, own: &Objects, foreign: &Objects, namesake: &Objects)
     let restore = |of: &Objects| format!("/v1/backup-targets/nas/backups/{}/restore", of.backup);
     for (status, method, path, body) in [
         (403, "PATCH", "/v1/vms/mine", json!({"add_tags": [FOREIGN]})),
+        (403, "POST", "/v1/vm-batch", json!({"names": ["mine"], "work": {"tag": {"add": [FOREIGN]}}})),
         (403, "PATCH", "/v1/vms/mine", json!({"tags": []})),
         (400, "PATCH", "/v1/vms/mine", json!({"settings": {"memory": 128 << 20}})),
         (403, "PATCH", "/v1/vms/mine", json!({"name": FOREIGN})),

@@ -267,7 +267,7 @@ impl Context {
         query.page(all, map.version, |backup: &Backup| format!("{:020}{}", backup.sequence, backup.id))
     }
 
-    async fn create_backup(self, target: String, request: CreateBackup) -> Result<Task, ApiError> {
+    pub(super) async fn create_backup(self, target: String, request: CreateBackup) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let name = &request.name;
         let subject = match self.limit() {

@@ -52,6 +52,7 @@ mod tasks;
 mod trust;
 mod update;
 mod users;
+pub(crate) mod vm_batch;
 pub(crate) mod vm_creation;
 mod vm_devices;
 mod vm_refusals;
@@ -79,6 +80,7 @@ pub(crate) fn routes() -> Routes {
         reservations::routes,
         salvage::routes,
         vms::routes,
+        vm_batch::routes,
         vm_devices::routes,
         cloud_init::routes,
         snapshots::routes,

@@ -140,7 +140,7 @@ fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
 
 impl Context {
     /// Changes a VM's name, labels, start order, settings and copies in one proposal, and logs each kind of change.
-    async fn change(&self, name: &str, request: ChangeVm) -> Result<ChangedVm, ApiError> {
+    pub(super) async fn change(&self, name: &str, request: ChangeVm) -> Result<ChangedVm, ApiError> {
         let map = self.newest_map().await;
         let current = self.find_vm(&map, name)?;
         let change = self.translate_change(&map, current, request.clone()).await?;

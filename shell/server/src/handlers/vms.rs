@@ -419,7 +419,7 @@ impl Context {
 }
 
 /// Returns the VMs that have one of the names or tags. Fails if one of these matches no VM, as after a typing error.
-fn select<'a>(
+pub(super) fn select<'a>(
     all: impl Iterator<Item = &'a holdfast_cluster::Vm>,
     names: &[String],
     tags: &[String],
