@@ -37,6 +37,9 @@ pub struct Cluster {
     pub health: Health,
     /// Current problems, most severe first.
     pub problems: Vec<Problem>,
+    /// The problems that follow from another one, as missing copies follow from a dead host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<ProblemEffect>,
     /// Number of segments in each state.
     pub segments: SegmentCounts,
     /// The copies that have yet to be built; null if there are none.
@@ -44,6 +47,14 @@ pub struct Cluster {
     /// The answer to the question whether any one failure domain may fail; omitted if no host has a domain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub domains: Option<crate::domains::DomainPromise>,
+}
+
+/// A problem and its cause, as positions in `problems`, counted from 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ProblemEffect {
+    pub problem: usize,
+    /// The start of the chain of causes.
+    pub cause: usize,
 }
 
 /// The copies that are missing or must leave an evacuating disk.

@@ -8,8 +8,8 @@ pub use revisions::{revision_of, vm_revision};
 
 use crate::Shared;
 use crate::config::Ports;
-use holdfast_alarm::Problem;
-use holdfast_api::cluster::{Cluster, SegmentCounts, Status};
+use holdfast_alarm::{Problem, Severity};
+use holdfast_api::cluster::{Cluster, ProblemEffect, SegmentCounts, Status};
 use holdfast_api::placement::RuleKind;
 use holdfast_api::rebalancing::BalanceState;
 use holdfast_api::volumes::{self, CopyState, RollbackState, VolumeUrls};
@@ -444,11 +444,24 @@ pub fn cluster_summary(
         map_age_ms: alone.and_then(|a| a.age).map(|age| age.as_millis() as u64),
         unreachable_hosts: alone.map_or_else(Vec::new, |a| a.silent.iter().map(|n| n.0).collect()),
         health: api_health(health(&problems)),
+        effects: effects(&problems),
         problems,
         segments: segment_counts(map, segments),
         rebuild: None,
         domains: None,
     }
+}
+
+/// Returns the problems that follow from another one. An informational problem is never a cause, because it would hide
+/// its effects.
+fn effects(problems: &[Problem]) -> Vec<ProblemEffect> {
+    // The most severe problems come first.
+    let causes = &problems[..problems.iter().take_while(|it| it.severity > Severity::Info).count()];
+    let effect = |(position, problem): (usize, &Problem)| {
+        let cause = problem.cause_in(causes)?;
+        Some(ProblemEffect { problem: position, cause: causes.iter().position(|it| it == cause)? })
+    };
+    problems.iter().enumerate().filter_map(effect).collect()
 }
 
 /// Builds the cluster summary together with all hosts, pools and volumes.
