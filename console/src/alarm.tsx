@@ -1,16 +1,16 @@
 // Displays an alarm with its impact and advice.
-import { Buttons } from "./actions.js";
-import { impact, isMuted, pageOf } from "./alarms.js";
+import { Buttons, Creations } from "./actions.js";
+import { causeOf, impact, isMuted, pageOf } from "./alarms.js";
 import { time } from "./format.js";
 import { Age, SeverityMark, Text } from "./parts.js";
 import type { Alarm } from "./store.js";
 
 export const AlarmList = ({ of }: { of: Alarm[] }) => (
   <ul class="alarms">
-    {of.filter((alarm) => !alarm.caused_by).map((alarm) => (
+    {of.filter((alarm) => !causeOf(alarm)).map((alarm) => (
       <AlarmItem
         key={`${alarm.code} ${alarm.subject.type} ${alarm.subject.id} ${alarm.id}`} of={alarm}
-        effects={alarm.id ? of.filter((effect) => effect.caused_by === alarm.id) : []}
+        effects={of.filter((effect) => causeOf(effect) === alarm)}
       />
     ))}
   </ul>
@@ -28,7 +28,7 @@ function AlarmItem({ of: alarm, effects }: { of: Alarm; effects: Alarm[] }) {
         {meaning && <p>{meaning}</p>}
         {advice && <p class="advice"><b>To do</b> <Text of={advice} /></p>}
         {effects.map((effect) => (
-          <p key={effect.id} class="advice"><b>Effect</b> <a href={pageOf(effect.subject)}><Text of={effect.summary} /></a></p>
+          <p key={effect.id ?? effect.summary} class="advice"><b>Effect</b> <a href={pageOf(effect.subject)}><Text of={effect.summary} /></a></p>
         ))}
         {acknowledged && <p class="dim">{acknowledged.actor} acknowledged this at {time(acknowledged.at_ms)}</p>}
         {isMuted(alarm) && <p class="dim">Muted until {time(muted_until_ms!)}</p>}
@@ -38,6 +38,7 @@ function AlarmItem({ of: alarm, effects }: { of: Alarm; effects: Alarm[] }) {
         <a class="dim" href={`/docs/problems/${code}`} target="_blank" rel="noreferrer">{code}</a>
         <span class="buttons">
           {(subject.type !== "cluster" || page !== "/") && page !== location.pathname && <a class="button" href={page}>Open</a>}
+          {code === "ha-disarmed" && <Creations of="arm" />}
           <Buttons of="alarm" it={alarm} />
         </span>
       </span>

@@ -20,8 +20,25 @@ export const alarms = computed<Alarm[]>(() => {
   return [...known, ...news].sort((a, b) => place(a) - place(b) || (b.since_ms ?? 0) - (a.since_ms ?? 0));
 });
 
+const keyOf = ({ code, subject }: Alarm) => `${code} ${subject.type} ${subject.id}`;
+
+/** The causes of the listed effects. A problem has its cause at once, long before the two become alarms. */
+const causes = computed(() => {
+  const { problems = [], effects = [] } = cluster.value ?? {};
+  const byKey = new Map(alarms.value.map((alarm) => [keyOf(alarm), alarm]));
+  const byId = new Map(alarms.value.map((alarm) => [alarm.id, alarm]));
+  const ofProblems = new Map(effects.map(({ problem, cause }) => [keyOf(problems[problem]), byKey.get(keyOf(problems[cause]))]));
+  return new Map(alarms.value.map((alarm) => [alarm, alarm.caused_by ? byId.get(alarm.caused_by) : ofProblems.get(keyOf(alarm))]));
+});
+
+/** Returns the start of the chain of causes that leads to the alarm, if it is the effect of another one. */
+export function causeOf(alarm: Alarm): Alarm | undefined {
+  const cause = causes.value.get(alarm);
+  return cause && (causeOf(cause) ?? cause);
+}
+
 /** Alarms that need attention: neither muted nor informational, nor the effect of another alarm. */
-export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info" && !alarm.caused_by));
+export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info" && !causeOf(alarm)));
 
 const impacts = signal<Record<string, string>>({});
 

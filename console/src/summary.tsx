@@ -7,7 +7,7 @@ import { all, cluster, hostName, link } from "./store.js";
 import { Table } from "./table.js";
 import type { DomainPromise, HaStatus, ProtectionCount, Restarts, Summary } from "./types.js";
 
-function Failover({ of: { disarmed_until_ms, failure_loses_majority, is_shut_down, unprotected_vms } }: { of: HaStatus }) {
+export function Failover({ of: { disarmed_until_ms, failure_loses_majority, is_shut_down, unprotected_vms } }: { of: HaStatus }) {
   if (disarmed_until_ms) return <><State of="warning">disarmed</State><small>No VM restarts elsewhere until {time(disarmed_until_ms)}.</small></>;
   if (is_shut_down) return <><State of="warning">none</State><small>No VM restarts until the cluster resumes.</small></>;
   if (failure_loses_majority) return <><State of="warning">none</State><small>Too few hosts would be left after a failure.</small></>;
@@ -57,7 +57,7 @@ export function Figures({ of }: { of?: Summary }) {
       </div>
       <div>
         <dt>Failover</dt>
-        <dd>{of ? <Failover of={of.ha} /> : <Unknown />}<Creations of={of?.ha.disarmed_until_ms ? "arm" : "disarm"} /></dd>
+        <dd>{of ? <Failover of={of.ha} /> : <Unknown />}{of?.ha.disarmed_until_ms && <Creations of="arm" />}</dd>
       </div>
       {cluster.value?.domains && <div><dt>Failure domains</dt><dd><Domains of={cluster.value.domains} /></dd></div>}
       <div>

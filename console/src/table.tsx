@@ -1,4 +1,4 @@
-// Tables that take their search, filter and sort order from the URL. Long tables render only the visible rows.
+// Tables that take their search, filter, grouping and sort order from the URL. Long tables render only the visible rows.
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { Icon } from "./icons.js";
@@ -25,6 +25,24 @@ export interface Column<T> {
   pick?: boolean;
 }
 
+/** A way to divide the rows into groups. */
+export interface Grouping<T> {
+  title: string;
+  /** Returns the groups of a row. The row is listed in each of them. */
+  of: (it: T) => string[];
+  /** The heading above the rows without a group. */
+  rest: string;
+}
+
+interface Group<T> {
+  name: string;
+  rows: T[];
+  isFolded: boolean;
+}
+
+/** A line of the table: a row, or the heading of a group. */
+type Line<T> = { row: T; group?: Group<T> } | { heading: Group<T> };
+
 interface Props<T> {
   rows: T[];
   columns: Column<T>[];
@@ -40,6 +58,9 @@ interface Props<T> {
   many?: (found: T[]) => ComponentChildren;
   /** Gives each row a checkbox, and renders the actions for the rows that are both ticked and listed. */
   selected?: (them: T[]) => ComponentChildren;
+  /** Content that stays in sight below the rows, together with the actions for the ticked ones. */
+  footer?: ComponentChildren;
+  groupings?: Grouping<T>[];
   /** The initial sort column. `-size` sorts by size, largest first. */
   sort?: string;
   /** Lets cells span several lines. This limits the table to a few hundred rows. */
@@ -56,6 +77,30 @@ function compare(a: string | number, b: string | number): number {
   return collator.compare(String(a), String(b));
 }
 
+/** Returns the names of the groups whose rows are hidden. */
+const foldedGroups = () => param("fold").split(",").filter(Boolean);
+
+function toggleFold({ name, isFolded }: { name: string; isFolded: boolean }) {
+  const others = foldedGroups().filter((other) => other !== name);
+  setParam("fold", (isFolded ? others : [...others, name]).join());
+}
+
+/** Returns the rows below the headings of their groups. The rows of a group keep their order. */
+function groupedLines<T>(rows: T[], { of, rest }: Grouping<T>): Line<T>[] {
+  const folded = foldedGroups();
+  const groups = new Map<string, Group<T>>();
+  for (const row of rows) {
+    const names = of(row);
+    for (const name of names.length ? names : [rest]) {
+      if (!groups.has(name)) groups.set(name, { name, rows: [], isFolded: folded.includes(name) });
+      groups.get(name)!.rows.push(row);
+    }
+  }
+
+  const sorted = [...groups.values()].sort((a, b) => Number(a.name === rest) - Number(b.name === rest) || compare(a.name, b.name));
+  return sorted.flatMap((group) => [{ heading: group }, ...(group.isFolded ? [] : group.rows.map((row) => ({ row, group })))]);
+}
+
 export function Table<T>(props: Props<T>) {
   const { rows, id, identity = id, title, sort = "" } = props;
   const columns = props.columns.filter((column) => !column.rare || rows.some((it) => column.by(it)));
@@ -67,21 +112,29 @@ export function Table<T>(props: Props<T>) {
     const values = words.length ? columns.flatMap((column) => [column.by(it), ...(column.keywords?.(it) ?? [])]) : [];
     const texts = values.filter((value) => typeof value === "string").map((text) => text.toLowerCase());
     // A word like `tag:prod` must match in full, or an action on the result would also hit `tag:production`.
-    return words.every((word) => texts.some((text) => (/^(tag|backup):/.test(text) ? text === word : text.includes(word))));
+    return words.every((word) => texts.some((text) => (/^(tag|backup|changes):/.test(text) ? text === word : text.includes(word))));
   };
   const found = rows.filter(has);
   const shown = picked && facet ? found.filter((it) => facet.by(it) === picked) : found;
   const sorter = columns.find((column) => key(column.title) === by.replace(/^-/, ""));
   const order = by.startsWith("-") ? -1 : 1;
   if (sorter) shown.sort((a, b) => order * compare(sorter.by(a), sorter.by(b)) || compare(id(a), id(b)));
+  const grouping = props.groupings?.find((it) => key(it.title) === param("group"));
+  const lines = grouping ? groupedLines(shown, grouping) : shown.map((row) => ({ row }));
+
   const [ticked, setTicked] = useState(new Set<string | number>());
   const chosen = shown.filter((it) => ticked.has(identity(it)));
-  const toggle = (it: T) =>
+  const toggle = (them: T[]) =>
     setTicked((old) => {
       const next = new Set(old);
-      return next.delete(identity(it)) ? next : next.add(identity(it));
+      const isComplete = them.every((it) => old.has(identity(it)));
+      for (const it of them) next[isComplete ? "delete" : "add"](identity(it));
+      return next;
     });
-  const checkbox = (it: T) => <input type="checkbox" aria-label={`Select ${id(it)}`} checked={ticked.has(identity(it))} onChange={() => toggle(it)} />;
+  const checkbox = (them: T[], name: string | number) => {
+    const count = them.filter((it) => ticked.has(identity(it))).length;
+    return <input type="checkbox" aria-label={`Select ${name}`} checked={count === them.length} indeterminate={count > 0 && count < them.length} onChange={() => toggle(them)} />;
+  };
   return (
     <>
       {title && (
@@ -92,12 +145,13 @@ export function Table<T>(props: Props<T>) {
             <input type="search" placeholder="Search  /" aria-label={`Search ${title.toLowerCase()}`} value={param("q")}
               onInput={(event) => setParam("q", event.currentTarget.value)} />
           </label>
+          {props.groupings && <GroupPicker of={props.groupings} chosen={grouping} />}
           {facet && <Picker rows={found} facet={facet} picked={picked} />}
           <span class="tools">{props.many?.(shown)}{props.tools}</span>
         </header>
       )}
       {shown.length ? (
-        <table class={props.texts ? "texts" : ""} aria-rowcount={shown.length + 1}>
+        <table class={props.texts ? "texts" : ""} aria-rowcount={lines.length + 1}>
           <thead>
             <tr>
               {props.selected && (
@@ -112,12 +166,17 @@ export function Table<T>(props: Props<T>) {
               {props.act && <th class="act"><span class="hidden">Actions</span></th>}
             </tr>
           </thead>
-          <Rows {...props} rows={shown} columns={columns} checkbox={props.selected && checkbox} />
+          <Rows {...props} lines={lines} columns={columns} checkbox={props.selected && checkbox} />
         </table>
       ) : (
         <p class="empty">{rows.length ? "Nothing matches." : props.empty}</p>
       )}
-      {chosen.length > 0 && <div class="selection" role="group" aria-label="Selected rows">{props.selected?.(chosen)}</div>}
+      {(props.footer || props.selected) && (
+        <div class="dock">
+          {props.footer}
+          {chosen.length > 0 && <div class="selection" role="group" aria-label="Selected rows">{props.selected?.(chosen)}</div>}
+        </div>
+      )}
     </>
   );
 }
@@ -158,15 +217,33 @@ function Picker<T>({ rows, facet, picked }: { rows: T[]; facet: Column<T>; picke
   );
 }
 
+function GroupPicker<T>({ of, chosen }: { of: Grouping<T>[]; chosen?: Grouping<T> }) {
+  const choose = (name: string) => {
+    setParam("fold", "");
+    setParam("group", name);
+  };
+  return (
+    <select class="grouping" aria-label="Grouping" value={chosen ? key(chosen.title) : ""} onChange={(event) => choose(event.currentTarget.value)}>
+      <option value="">No groups</option>
+      {of.map(({ title }) => <option key={title} value={key(title)}>By {title}</option>)}
+    </select>
+  );
+}
+
 /** Row count from which only visible rows are rendered. */
 const VIRTUAL_FROM_ROWS = 80;
 /** Number of extra rows rendered above and below the visible ones. */
 const OVERSCAN_ROWS = 15;
 
-function Rows<T>({ rows, columns, id, act, texts, checkbox }: Props<T> & { checkbox?: (it: T) => ComponentChildren }) {
+interface RowsProps<T> extends Props<T> {
+  lines: Line<T>[];
+  checkbox?: (them: T[], name: string | number) => ComponentChildren;
+}
+
+function Rows<T>({ lines, columns, id, act, texts, checkbox }: RowsProps<T>) {
   const body = useRef<HTMLTableSectionElement>(null);
   const [[first, last], setRange] = useState<[number, number]>([0, 80]);
-  const isLong = rows.length > VIRTUAL_FROM_ROWS && !texts;
+  const isLong = lines.length > VIRTUAL_FROM_ROWS && !texts;
   const height = useRef(28);
   useEffect(() => {
     if (!isLong) return;
@@ -186,21 +263,32 @@ function Rows<T>({ rows, columns, id, act, texts, checkbox }: Props<T> & { check
       removeEventListener("resize", look);
     };
   }, [isLong]);
-  const made = isLong ? rows.slice(first, last) : rows;
-  const gap = (count: number) => count > 0 && <tr class="gap" aria-hidden="true" style={{ height: count * height.current }} />;
+  const made = isLong ? lines.slice(first, last) : lines;
+  const gap = (count: number) => count > 0 && <tr class="gap" aria-hidden="true" style={{ height: `${count * height.current}px` }} />;
+
+  // A heading is as high as a row, because the gaps count lines.
+  const heading = (group: Group<T>) => (
+    <tr key={`group ${group.name}`} class="group">
+      {checkbox && <td class="tick">{checkbox(group.rows, `group ${group.name}`)}</td>}
+      <td colSpan={columns.length + (act ? 1 : 0)}>
+        <button class="bare" aria-expanded={!group.isFolded} onClick={() => toggleFold(group)}>{group.name} <small>{group.rows.length}</small></button>
+      </td>
+    </tr>
+  );
+  const row = (it: T, group?: Group<T>) => (
+    <tr key={`${group?.name}/${id(it)}`}>
+      {checkbox && <td class="tick">{checkbox([it], id(it))}</td>}
+      {columns.map((column) => (
+        <td key={column.title} class={kind(column)}>{column.show ? column.show(it) : column.by(it)}</td>
+      ))}
+      {act && <td class="act">{act(it)}</td>}
+    </tr>
+  );
   return (
     <tbody ref={body}>
       {isLong && gap(first)}
-      {made.map((it) => (
-        <tr key={id(it)}>
-          {checkbox && <td class="tick">{checkbox(it)}</td>}
-          {columns.map((column) => (
-            <td key={column.title} class={kind(column)}>{column.show ? column.show(it) : column.by(it)}</td>
-          ))}
-          {act && <td class="act">{act(it)}</td>}
-        </tr>
-      ))}
-      {isLong && gap(rows.length - last)}
+      {made.map((line) => ("heading" in line ? heading(line.heading) : row(line.row, line.group)))}
+      {isLong && gap(lines.length - last)}
     </tbody>
   );
 }

@@ -15,6 +15,7 @@ import type { Disk, HostLoss, Host, HostDetail, Summary } from "../types.js";
 import { UpdateProgress, UpgradeReminder } from "../update.js";
 import { Card, Notice, ObjectPage } from "./object.js";
 import { HostedVms } from "./vm-list.js";
+import { HighAvailability } from "./failover.js";
 
 /** Describes a drive from its SMART data. */
 const drive = ({ smart }: Disk) =>
@@ -24,7 +25,7 @@ const encryption = (isEncrypted: boolean) => (isEncrypted ? "encrypted" : "not e
 
 const memory = (host: Host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
 
-export const Hosts = () => <><HostTable summary={useCurrent<Summary>("/summary")} /><FailureDomains /><UpgradeReminder /><UpdateProgress /><CpuModels /><ClusterTest /></>;
+export const Hosts = () => <><HostTable summary={useCurrent<Summary>("/summary")} /><HighAvailability /><FailureDomains /><UpgradeReminder /><UpdateProgress /><CpuModels /><ClusterTest /></>;
 
 const HostTable = ({ summary }: { summary?: Summary }) => (
   <Table title="Hosts" rows={all("host")} id={(host) => host.id} sort="host" empty="No hosts."

@@ -1,4 +1,5 @@
 // The start page: overall health, then alarms, then load and protection, then the inventory.
+import type { ComponentChildren } from "preact";
 import { ActionMenu, Creations } from "../actions.js";
 import { AlarmList } from "../alarm.js";
 import { alarms, isMuted, isShutDown, urgentAlarms } from "../alarms.js";
@@ -11,15 +12,36 @@ import { Icon, type Shape } from "../icons.js";
 import { lazy } from "../lazy.js";
 import { useCurrent } from "../load.js";
 import { Age, Section, State, Text, UsageBar } from "../parts.js";
-import { all, cluster, lastMessageAt, link } from "../store.js";
+import { all, cluster, hostName, lastMessageAt, link, may } from "../store.js";
 import { Figures, Restarted } from "../summary.js";
 import { Table } from "../table.js";
-import type { Pool, Rebuild, Summary } from "../types.js";
+import type { HostSummary, Pool, Rebuild, Summary } from "../types.js";
 
 const shutdownView = lazy(() => import("../shutdown.js"));
+const setupView = lazy(() => import("./setup.js"));
+
+/** Share of its CPU or memory from which a host counts as saturated. The bars of the load turn red there. */
+const SATURATED_PERCENT = 90;
+
+const isSaturated = ({ live, memory }: HostSummary) =>
+  !!live?.load && Math.max(live.load.cpu_percent, memory && (100 * live.load.memory_used) / memory) >= SATURATED_PERCENT;
+
+/** Returns a link for each fact that raises no urgent alarm, and yet contradicts "All is well". */
+function concerns({ hosts, backups, ha }: Summary) {
+  const saturated = hosts.filter(isSaturated);
+  const lacking = backups.filter(({ state }) => ["failed", "overdue", "unscheduled"].includes(state));
+  const unprotected = lacking.reduce((sum, { vms }) => sum + vms, 0);
+
+  const found = [];
+  if (saturated.length === 1) found.push(<a href={`/hosts/${saturated[0].host}`}>{hostName(saturated[0].host)} is saturated</a>);
+  if (saturated.length > 1) found.push(<a href="/hosts">{saturated.length} hosts are saturated</a>);
+  if (unprotected) found.push(<a href="/backups?tab=status">{count(unprotected, "VM lacks", "VMs lack")} regular backups</a>);
+  if (ha.disarmed_until_ms) found.push(<a href="/hosts">failover is disarmed</a>);
+  return found;
+}
 
 /** Summarises the cluster's health in one line. The health is unknown while the connection is lost. */
-function verdict(): [Shape, string, string] {
+function verdict(summary?: Summary): [Shape, ComponentChildren, string] {
   const { health = "healthy" } = cluster.value ?? {};
   if (link.value !== "live") return ["unknown", "Status unknown", `No updates for ${span(now.value - lastMessageAt.value)}`];
   if (isShutDown()) return ["warning", "The cluster is out of service", "A shutdown was requested"];
@@ -27,8 +49,14 @@ function verdict(): [Shape, string, string] {
   const critical = urgentAlarms.value.filter((alarm) => alarm.severity === "critical").length;
   if (critical) return ["critical", `${count(critical, "alarm needs", "alarms need")} attention now`, served];
   if (urgentAlarms.value.length) return ["warning", `${count(urgentAlarms.value.length, "alarm needs", "alarms need")} attention within days`, served];
+
   const muted = alarms.value.filter(isMuted).length;
-  return ["ok", health === "healthy" ? "All is well" : "No urgent alarms", muted ? `${served}; ${muted} muted` : served];
+  const details = muted ? `${served}; ${muted} muted` : served;
+  const found = summary ? concerns(summary) : [];
+  const separator = (at: number) => (at === 0 ? "" : at === found.length - 1 ? " and " : ", ");
+  if (found.length) return ["info", <>No urgent alarms, but {found.map((concern, at) => <>{separator(at)}{concern}</>)}</>, details];
+  if (!summary?.total) return ["unknown", "No urgent alarms", details];
+  return ["ok", health === "healthy" ? "All is well" : "No urgent alarms", details];
 }
 
 function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting }: Rebuild) {
@@ -40,7 +68,8 @@ function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting }:
 
 export function Overview() {
   const rebuild = link.value === "live" && cluster.value?.rebuild;
-  const [shape, headline, served] = verdict();
+  const summary = useCurrent<Summary>("/summary");
+  const [shape, headline, served] = verdict(summary);
   const [hosts, vms, volumes] = [all("host"), all("vm"), all("volume")];
   const share = (part: number, of: number, noun: string) => (part === of ? "" : `${part} of `) + count(of, noun);
   const running = vms.filter((vm) => vm.state === "running").length;
@@ -48,7 +77,8 @@ export function Overview() {
   // The watch stream does not contain the forecasts.
   const forecasts = useList<Pool>("/pools", minute.value).is;
   const fullAt = (pool: Pool) => forecasts?.find(({ name }) => name === pool.name)?.full_ms ?? 0;
-  const summary = useCurrent<Summary>("/summary");
+  // An emergency goes before the setup.
+  const Setup = may("admin") && shape !== "critical" && setupView.value?.Setup;
   const ShutdownProgress = isShutDown() && shutdownView.value?.ShutdownProgress;
   const tasks = all("task").sort((a, b) => b.id - a.id).slice(0, 6);
   return (
@@ -67,6 +97,7 @@ export function Overview() {
       </header>
       {ShutdownProgress && <ShutdownProgress />}
       {alarms.value.length > 0 && <AlarmList of={alarms.value} />}
+      {Setup && <Setup />}
       <Figures of={summary} />
       <Restarted of={summary?.restarts} />
       <Section title="Hosts and disks">

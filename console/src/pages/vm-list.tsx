@@ -1,16 +1,32 @@
 // The list of VMs, with their load and their backups.
 import { useMemo } from "preact/hooks";
 import { ActionMenu, Creations, SelectedVms } from "../actions.js";
+import { BatchButtons, BatchProgress } from "../actions/vm-batch.js";
 import { bytes, now, roughSpan, time } from "../format.js";
+import { Icon } from "../icons.js";
 import { BACKUP_TONES, Unknown, useCurrent } from "../load.js";
 import { Section, State, Text, HostLink } from "../parts.js";
 import { param } from "../place.js";
 import { all, hostName, one, may } from "../store.js";
-import { type Column, Table } from "../table.js";
+import { type Column, type Grouping, Table } from "../table.js";
 import type { Vm, VmSummaries, VmSummary } from "../types.js";
 
 const addresses = (vm: Vm) => vm.interfaces.flatMap((one) => one.addresses);
 const tags = (vm: Vm) => vm.tags ?? [];
+
+/** Returns true if some of the VM's settings take effect only at its next start. */
+const hasPendingChanges = (vm: Vm) =>
+  !!(vm.pending_config || vm.upgrade_hardware || vm.disks.some((disk) => disk.pending_bus) || vm.interfaces.some((one) => one.pending_model));
+
+const PENDING = "Changes take effect at the next start";
+
+/** Shows a VM's name. A narrow screen has no column for pending changes, so their mark stands here. */
+const Name = ({ of: vm }: { of: Vm }) => (
+  <>
+    {hasPendingChanges(vm) && <span class="narrow info" role="img" aria-label={PENDING}><Icon of="info" /> </span>}
+    <a href={`/vms/${vm.name}`} title={vm.note || vm.name}>{vm.name}</a>
+  </>
+);
 
 /** Returns a MAC address as Linux, Windows and switches write it. */
 function spellings(mac: string): string[] {
@@ -41,10 +57,14 @@ function useColumns(): Column<Vm>[] {
   const seeksMac = /\b[\da-f]{2}:[\da-f]{2}|([\da-f][-.]?){6}/i.test(param("q"));
   return [
     {
-      title: "VM", by: (vm) => vm.name, show: (vm) => <a href={`/vms/${vm.name}`} title={vm.note || vm.name}>{vm.name}</a>, short: true,
+      title: "VM", by: (vm) => vm.name, show: (vm) => <Name of={vm} />, short: true,
       keywords: (vm) => [vm.note ?? "", vm.image ?? "", vm.windows ? "windows" : "", ...vm.interfaces.flatMap((one) => [one.network, ...(seeksMac ? spellings(one.mac) : [])])],
     },
     { title: "State", by: (vm) => vm.state, show: (vm) => <State of={vm.state}>{vm.migration_target ? `migrating to ${hostName(vm.migration_target)}` : undefined}</State>, pick: true, short: true },
+    {
+      title: "Changes", by: (vm) => (hasPendingChanges(vm) ? -1 : 0), keywords: (vm) => (hasPendingChanges(vm) ? ["changes:pending"] : []), wide: true, rare: true,
+      show: (vm) => hasPendingChanges(vm) && <a href="/vms?q=changes:pending" title={PENDING}><State of="pending" tone="info" /></a>,
+    },
     { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && <HostLink id={vm.host} />, short: true },
     { title: "CPU", by: (vm) => load(vm)?.cpu_percent ?? -1, show: (vm) => use(vm, load(vm) && `${load(vm)!.cpu_percent} %`, vm.cpus), right: true, wide: true },
     { title: "Memory", by: (vm) => load(vm)?.memory_used ?? -1, show: (vm) => use(vm, load(vm) && bytes(load(vm)!.memory_used), bytes(vm.memory)), right: true, wide: true },
@@ -67,9 +87,20 @@ function useColumns(): Column<Vm>[] {
 
 const menu = (vm: Vm) => <ActionMenu of="vm" it={vm} name={vm.name} />;
 
+function groupings(): Grouping<Vm>[] {
+  const domains = (vm: Vm) => [one("host", vm.host ?? "")?.failure_domain ?? []].flat();
+  const hasDomains = all("host").some((host) => host.failure_domain);
+  return [
+    { title: "tag", of: tags, rest: "No tag" },
+    { title: "host", of: (vm) => (vm.host == null ? [] : [hostName(vm.host)]), rest: "On no host" },
+    ...(hasDomains ? [{ title: "failure domain", of: domains, rest: "In no failure domain" }] : []),
+  ];
+}
+
 export const Machines = () => (
   <Table title="VMs" rows={all("vm")} id={(vm) => vm.name} identity={(vm) => vm.id} sort="vm" columns={useColumns()} tools={<Creations of="vm" />}
-    selected={(vms) => <SelectedVms them={vms} />} act={menu} empty={may("viewer") ? "No VMs yet." : "No VM has a tag on which you have a role."} />
+    groupings={groupings()} selected={(vms) => <><SelectedVms them={vms} /><BatchButtons them={vms} /></>} footer={<BatchProgress />}
+    act={menu} empty={may("viewer") ? "No VMs yet." : "No VM has a tag on which you have a role."} />
 );
 
 export const HostedVms = ({ host }: { host: number }) => (

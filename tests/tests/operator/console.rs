@@ -36,6 +36,12 @@ pub(crate) fn assert_same_origin(browser: &Browser, cluster: &Cluster, host: usi
     assert_eq!(browser.errors().iter().find(|said| said.contains("exception")), None);
 }
 
+/// Waits until the overview shows a healthy cluster without urgent alarms. It says "All is well" only on an idle machine.
+pub(crate) fn wait_for_calm(browser: &mut Browser) {
+    let is_calm = "/^(All is well|No urgent alarms.*)\\s+All data is available[^,]/.test(document.querySelector('.verdict')?.innerText)";
+    until("the overview is calm", LIMIT, || browser.evaluate(is_calm) == true);
+}
+
 /// Checks the command line and the console while the third of three hosts is down. No copy can be rebuilt, and a new
 /// volume still gets three copies.
 fn assert_missing_host_changes_no_rule(cluster: &Cluster, browser: &mut Browser) {
@@ -68,7 +74,8 @@ fn the_console_shows_what_happens_without_a_reload() {
     let mut cluster = Cluster::start(3);
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
-    browser.wait_text(&["All is well", "host-1", "host-2", "host-3", "Any one host may fail"]);
+    wait_for_calm(&mut browser);
+    browser.wait_text(&["host-1", "host-2", "host-3", "Any one host may fail"]);
 
     browser.evaluate("window.isFirstPage = true; document.querySelector('nav a[href=\"/volumes\"]').click()");
     browser.wait_text(&["New volume", VOLUME]);
@@ -83,13 +90,15 @@ fn the_console_shows_what_happens_without_a_reload() {
         "bring the host back",
         "Its segments and VMs fail over",
     ]);
-    browser.wait_text(&["measured on 2 of 3 hosts", "Too few hosts would be left"]);
+    browser.wait_text(&["measured on 2 of 3 hosts", "Too few hosts would be left", "Effect"]);
+    let banners = "[...document.querySelectorAll('.alarms li')].map((it) => it.innerText).filter((text) => /host-down|copies-/.test(text))";
+    assert_eq!(browser.evaluate(banners).as_array().map(Vec::len), Some(1), "{}", browser.text());
 
     assert_missing_host_changes_no_rule(&cluster, &mut browser);
     browser.evaluate("document.querySelector('nav a[href=\"/\"]').click()");
     cluster.start_host(3);
     cluster.wait_healthy();
-    browser.wait_text(&["All is well"]);
+    wait_for_calm(&mut browser);
 
     // When the serving host dies, the page marks its data as stale. It reconnects when the host is back.
     cluster.kill(1);
@@ -103,7 +112,7 @@ fn the_console_shows_what_happens_without_a_reload() {
     browser.evaluate("document.querySelector('nav a[href=\"/\"]').click()");
 
     cluster.start_host(1);
-    browser.wait_text(&["All is well"]);
+    wait_for_calm(&mut browser);
     assert_eq!(browser.evaluate("window.isFirstPage"), true, "it was never loaded anew");
     assert_same_origin(&browser, &cluster, 1);
 }
@@ -117,7 +126,8 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     let mut browser = Browser::start();
     let link = link(&cluster, 1, "viewer");
     browser.open(&link);
-    browser.wait_text(&["All is well", "viewer"]);
+    wait_for_calm(&mut browser);
+    browser.wait_text(&["viewer"]);
 
     browser.evaluate("document.querySelector('nav a[href=\"/volumes\"]').click()");
     browser.wait_text(&[VOLUME]);
@@ -159,7 +169,8 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     cluster.wait_event("browser-refused", "a page from another site", "");
 
     browser.open(&format!("https://{}:7402/", cluster.address(1)));
-    browser.wait_text(&["All is well", "viewer"]);
+    wait_for_calm(&mut browser);
+    browser.wait_text(&["viewer"]);
     cluster.cli(1, &["admin-token", "rotate"]);
     browser.wait_text(&["Your session has ended"]);
     until("the session is void", LIMIT, || status(&cluster, 2, "/v1/volumes", &["-H", &ours]) == "401");
@@ -180,10 +191,14 @@ fn the_console_finds_vms_and_starts_the_selected_ones_with_one_request() {
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "operator"));
     browser.wait_text(&["3 VMs unscheduled"]);
+    assert!(!browser.text().contains("Disarm"), "the overview does not offer it");
+    browser.evaluate("document.querySelector('nav a[href=\"/hosts\"]').click()");
     click(&mut browser, "main", "Disarm high availability…");
     click(&mut browser, "dialog[open]", "Disarm");
-    click(&mut browser, "main", "Arm high availability");
-    browser.wait_text(&["Disarm high availability"]);
+    browser.wait_text(&["No VM restarts elsewhere until"]);
+    browser.evaluate("document.querySelector('nav a[href=\"/\"]').click()");
+    click(&mut browser, ".figures", "Arm high availability");
+    browser.wait_text(&["Too few hosts would be left"]);
 
     let mac = cluster.vm("mail")["interfaces"][0]["mac"].as_str().expect("an address").replace(':', "-");
     for (words, found) in [(mac.to_uppercase().as_str(), "mail"), ("tag:prod", "web,db")] {
@@ -204,6 +219,91 @@ fn the_console_finds_vms_and_starts_the_selected_ones_with_one_request() {
     );
     assert_eq!(browser.requested_urls().iter().filter(|url| url.ends_with("/v1/vm-actions")).count(), 1);
     assert_same_origin(&browser, &cluster, 1);
+}
+
+/// Makes the page see this CPU load on all hosts, and no use of memory. The real load depends on the other tests.
+fn pretend_load(browser: &mut Browser, cpu_percent: u8) {
+    browser.evaluate(&format!(
+        "window.realFetch ??= fetch;
+        window.fetch = async (path, options) => {{
+            const answer = await realFetch(path, options);
+            if (path !== '/v1/summary') return answer;
+            const summary = await answer.json();
+            for (const host of summary.hosts) host.live = {{load: {{cpu_percent: {cpu_percent}, memory_used: 0}}}};
+            return Response.json(summary);
+        }};
+        import(new URL('api.js', document.querySelector('script[src]').src)).then((api) => api.changed.value++)"
+    ));
+}
+
+/// A new cluster gets a user from its list of steps. The VMs with the tag `prod` are then selected by their group. The
+/// snapshot of `db` fails, because its name is taken.
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_console_names_what_is_missing_and_queues_work_for_a_group_of_vms() {
+    let cluster = Cluster::start(1);
+    let mut browser = Browser::start();
+    browser.open(&link(&cluster, 1, "admin"));
+    browser.wait_text(&["Finish the setup", "Nobody is told of an alarm"]);
+    click(&mut browser, ".steps", "Add user…");
+    submit(
+        &mut browser,
+        "field('name').value = 'ada'; field('password').value = 'walrus pencil orbit meadow'",
+        "Add",
+    );
+    until("the step is done", LIMIT, || !browser.text().contains("Add user"));
+
+    pretend_load(&mut browser, 5);
+    browser.wait_text(&["All is well"]);
+    for (name, tags) in [("db", "prod,sql"), ("mail", "office"), ("web", "prod")] {
+        cluster.run(1, &format!("vm create {name} --disk 1M --memory 128M --tags {tags}"));
+    }
+    pretend_load(&mut browser, 100);
+    browser.wait_text(&["No urgent alarms, but host-1 is saturated and 3 VMs lack regular backups"]);
+
+    browser.open(&format!("https://{}:7402/vms?group=tag&fold=office", cluster.address(1)));
+    let lines = "[...document.querySelectorAll('td.tick + td')].map((cell) => cell.innerText).join()";
+    until("the VMs are grouped", LIMIT, || browser.evaluate(lines) == "office 1,prod 2,db,web,sql 1,db");
+    browser.evaluate("document.querySelector('[aria-label=\"Select group prod\"]').click()");
+
+    cluster.post(1, "/v1/vms/db/snapshots", &serde_json::json!({"name": "before"})).expect("a snapshot");
+    click(&mut browser, ".selection", "Snapshot 2…");
+    submit(&mut browser, "field('name').value = 'before'", "Snapshot");
+    browser.wait_text(&["Snapshots: 1 of 2 VMs done, 1 failed", "db: "]);
+    assert_eq!(
+        cluster.request(1, "GET", "/v1/vms/web/snapshots").expect("a list")["items"][0]["name"],
+        "before"
+    );
+
+    let folder = cluster.folder().join("nas");
+    cluster.run(1, &format!("backup target add {} --name nas", folder.display()));
+    click(&mut browser, ".selection", "Back up 2…");
+    submit(&mut browser, "", "Back up");
+    browser.wait_text(&["Backups: 2 of 2 VMs done"]);
+    assert_eq!(cluster.request(1, "GET", "/v1/backup-targets/nas/backups").expect("a list")["total"], 2);
+
+    click(&mut browser, ".selection", "Tag 2…");
+    submit(&mut browser, "field('add').value = 'shop'", "Tag");
+    browser.wait_text(&["Tags: 2 of 2 VMs done"]);
+    assert_eq!(cluster.vm("web")["tags"], serde_json::json!(["prod", "shop"]));
+
+    // The VM `db` would leave its backup policy, so it keeps its tags.
+    cluster.run(1, "backup policy add daily --tags sql --target nas --every 300d --keep 3");
+    until("the list has the new tags", LIMIT, || browser.text().contains("shop 2"));
+    click(&mut browser, ".selection", "Tag 2…");
+    submit(
+        &mut browser,
+        "for (const tag of ['shop', 'sql']) document.querySelector(`dialog input[value=${tag}]`).click()",
+        "Tag",
+    );
+    browser.wait_text(&["Tags: 1 of 2 VMs done, 1 failed", "confirm the loss"]);
+    assert_eq!(cluster.vm("db")["tags"], serde_json::json!(["prod", "shop", "sql"]));
+    assert_same_origin(&browser, &cluster, 1);
+
+    // The host keeps the result, until the user closes it.
+    browser.open(&format!("https://{}:7402/vms", cluster.address(1)));
+    click(&mut browser, ".batch", "Close");
+    until("the result is gone", LIMIT, || !browser.text().contains("VMs done"));
 }
 
 #[test]
@@ -263,7 +363,8 @@ fn the_console_undoes_writes_and_a_deletion() {
 
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
-    browser.wait_text(&["All is well", "1 host up", "1 volume healthy"]);
+    wait_for_calm(&mut browser);
+    browser.wait_text(&["1 host up", "1 volume healthy"]);
 
     browser.open(&format!("https://{}:7402/volumes/{VOLUME}?tab=snapshots", cluster.address(1)));
     click(&mut browser, "main", "Take snapshot…");
@@ -313,7 +414,7 @@ fn the_console_installs_and_removes_a_certificate() {
 
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
-    browser.wait_text(&["All is well"]);
+    wait_for_calm(&mut browser);
     browser.open(&format!("https://{}:7402/settings?tab=certificate", cluster.address(1)));
     click(&mut browser, "main", "Install certificate…");
     browser.wait_text(&["Private key"]);
@@ -383,7 +484,7 @@ fn the_console_shows_the_network_check() {
     let cluster = Cluster::start(1);
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "viewer"));
-    browser.wait_text(&["All is well"]);
+    wait_for_calm(&mut browser);
     browser.open(&format!("https://{}:7402/networks", cluster.address(1)));
     browser.wait_text(&["Network check", "Storage network", "untested"]);
 }

@@ -51,6 +51,12 @@ fn open(browser: &mut Browser, cluster: &Cluster, host: usize, path: &str) {
     until(&format!("{path} is live"), LIMIT, || browser.evaluate(is_live) == true);
 }
 
+/// Waits until the overview shows a healthy cluster without urgent alarms. It says "All is well" only on an idle machine.
+fn wait_for_calm(browser: &mut Browser) {
+    let is_calm = "/^(All is well|No urgent alarms.*)\\s+All data is available[^,]/.test(document.querySelector('.verdict')?.innerText)";
+    until("the overview is calm", LIMIT, || browser.evaluate(is_calm) == true);
+}
+
 /// Selects an entry in the command palette using only the keyboard.
 fn choose(browser: &mut Browser, words: &str) {
     browser.press("k", true);
@@ -169,7 +175,7 @@ fn measure_first_view(browser: &mut Browser, cluster: &Cluster) {
     let first = link(cluster, 1);
     let began = Instant::now();
     browser.open(&first);
-    browser.wait_text(&["All is well"]);
+    wait_for_calm(browser);
     record_measurement("rule 11, first view", began.elapsed(), SECOND);
 
     // The other pages load right after the first view. The HTML page does not name their files.
@@ -207,6 +213,11 @@ fn check_long_list(browser: &mut Browser, cluster: &Cluster) {
     let rows = browser.evaluate(rows).as_u64().expect("a number");
     assert!(rows >= 25, "rule 2: {rows} lines are to be seen on 1280 x 800");
     println!("figure: rule 2, lines on 1280 x 800: {rows} (25 at least)");
+
+    browser.evaluate("scrollTo(0, document.documentElement.scrollHeight)");
+    browser.wait_text(&["many-0999"]);
+    browser.evaluate("scrollTo(0, 0)");
+    browser.wait_text(&["many-0000"]);
 
     record_measurement(
         "rule 3, ms until a search in 1,000 volumes is answered",
@@ -317,7 +328,7 @@ fn check_host_failures(browser: &mut Browser, cluster: &mut Cluster) -> usize {
     let leader = cluster.leader();
     let here = leader % 3 + 1;
     browser.open(&link(cluster, here));
-    browser.wait_text(&["All is well"]);
+    wait_for_calm(browser);
     browser.evaluate("window.isFirstPage = true");
 
     let began = Instant::now();
@@ -347,7 +358,7 @@ fn check_host_failures(browser: &mut Browser, cluster: &mut Cluster) -> usize {
     cluster.signal(third, Signal::Cont);
     cluster.start_host(leader);
     cluster.wait_healthy();
-    browser.wait_text(&["All is well"]);
+    wait_for_calm(browser);
     assert_eq!(browser.evaluate("window.isFirstPage"), true, "it was never loaded anew");
     here
 }

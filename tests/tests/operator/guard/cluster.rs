@@ -103,7 +103,7 @@ fn the_page_of_a_host_shows_its_findings() {
     let cluster = Cluster::start(1);
     let mut browser = Browser::start();
     browser.open(cluster.json(1, &["web-console"])["url"].as_str().expect("a link has a URL"));
-    browser.wait_text(&["All is well"]);
+    crate::console::wait_for_calm(&mut browser);
     browser.evaluate("document.querySelector('a[href=\"/hosts/1\"]').click()");
     crate::console::open_tab(&mut browser, "guard");
     browser.wait_text(&["No guard has run on this host"]);
