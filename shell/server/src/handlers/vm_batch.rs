@@ -201,7 +201,9 @@ impl Context {
                 let task = self.clone().create_backup(target, request).await?;
                 self.success_of(task).await?;
             }
-            VmWork::Tag { add, remove } => {
+            VmWork::Tag { add, mut remove } => {
+                // A single request refuses to remove a tag that its VM lacks.
+                remove.retain(|tag| vm.labels.tags.contains(tag));
                 let request = ChangeVm { add_tags: add, remove_tags: remove, ..ChangeVm::default() };
 
                 // Nobody is there to confirm a loss.
