@@ -14,8 +14,22 @@ export const alarms = computed(() => {
     const place = (alarm) => ORDER.indexOf(alarm.severity) + (isMuted(alarm) ? ORDER.length : 0);
     return [...known, ...news].sort((a, b) => place(a) - place(b) || (b.since_ms ?? 0) - (a.since_ms ?? 0));
 });
+const keyOf = ({ code, subject }) => `${code} ${subject.type} ${subject.id}`;
+/** The causes of the listed effects. A problem has its cause at once, long before the two become alarms. */
+const causes = computed(() => {
+    const { problems = [], effects = [] } = cluster.value ?? {};
+    const byKey = new Map(alarms.value.map((alarm) => [keyOf(alarm), alarm]));
+    const byId = new Map(alarms.value.map((alarm) => [alarm.id, alarm]));
+    const ofProblems = new Map(effects.map(({ problem, cause }) => [keyOf(problems[problem]), byKey.get(keyOf(problems[cause]))]));
+    return new Map(alarms.value.map((alarm) => [alarm, alarm.caused_by ? byId.get(alarm.caused_by) : ofProblems.get(keyOf(alarm))]));
+});
+/** Returns the start of the chain of causes that leads to the alarm, if it is the effect of another one. */
+export function causeOf(alarm) {
+    const cause = causes.value.get(alarm);
+    return cause && (causeOf(cause) ?? cause);
+}
 /** Alarms that need attention: neither muted nor informational, nor the effect of another alarm. */
-export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info" && !alarm.caused_by));
+export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info" && !causeOf(alarm)));
 const impacts = signal({});
 /** Returns an alarm's impact on VMs and data. Falls back to the host's help page for the alarm code. */
 export function impact(alarm) {

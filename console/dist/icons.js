@@ -22,6 +22,8 @@ const SHAPES = {
     settings: _jsxs(_Fragment, { children: [_jsx("path", { d: "M2 4.6h6M11.6 4.6H14M2 11.4h2.4M8 11.4h6" }), _jsx("circle", { cx: "9.8", cy: "4.6", r: "1.8" }), _jsx("circle", { cx: "6.2", cy: "11.4", r: "1.8" })] }),
     search: _jsxs(_Fragment, { children: [_jsx("circle", { cx: "7", cy: "7", r: "4.6" }), _jsx("path", { d: "m10.4 10.4 3.6 3.6" })] }),
     close: _jsx("path", { d: "m4 4 8 8M12 4l-8 8" }),
+    unfold: _jsx("path", { d: "m4.6 6.6 3.4 3.4 3.4-3.4" }),
+    edit: _jsx("path", { d: "m2.8 13.2.6-3 7.4-7.4 2.4 2.4-7.4 7.4zM9.2 4.4l2.4 2.4" }),
     more: _jsx("path", { d: "M3.6 8h.1M8 8h.1M12.4 8h.1", "stroke-width": "2.4" }),
 };
 export const Icon = ({ of }) => (_jsx("svg", { class: `icon ${of}`, viewBox: "0 0 16 16", "aria-hidden": "true", children: SHAPES[of] }));

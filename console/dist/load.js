@@ -12,13 +12,13 @@ const hostStates = computed(() => all("host").map((host) => host.state).join());
 /** Fetches `path` in each interval, and when a host changes its state. Returns nothing rather than an old answer. */
 export function useCurrent(path) {
     const [at, hosts] = [intervalStart.value, hostStates.value];
-    const load = async () => ({ at, hosts, answer: await callApi("GET", path) });
+    const load = async (path) => ({ at, hosts, answer: await callApi("GET", path) });
     const { is, wrong } = useFetched(link.value === "live" ? path : undefined, load, [at, hosts]);
     return is && !wrong && is.hosts === hosts && at - is.at <= intervalMs.value ? is.answer : undefined;
 }
 export const Unknown = () => _jsx("span", { class: "dim", title: "There is no current figure", children: "unknown" });
-/** A bar for a share of CPU or memory. */
-export const LoadBar = ({ percent, label }) => percent === undefined ? _jsx(Unknown, {}) : (_jsxs("span", { class: "used load", title: label, children: [_jsx("meter", { min: 0, max: 100, low: 80, high: 90, optimum: 0, value: percent, "aria-label": label }), _jsxs("span", { children: [Math.round(percent), " %"] })] }));
+/** A bar for a share of CPU or memory. Its colour warns of a high share, unless that `isHighNormal`. */
+export const LoadBar = ({ percent, label, isHighNormal }) => percent === undefined ? _jsx(Unknown, {}) : (_jsxs("span", { class: "used load", title: label, children: [_jsx("meter", { min: 0, max: 100, ...(!isHighNormal && { low: 80, high: 90, optimum: 0 }), value: percent, "aria-label": label }), _jsxs("span", { children: [Math.round(percent), " %"] })] }));
 export const BACKUP_TONES = {
     failed: "critical", overdue: "warning", unscheduled: "off", awaited: "info", current: "ok", excepted: "off",
 };

@@ -1,8 +1,10 @@
 import { Refused, allPages, objectPath } from "./api.js";
 import { openDialog, showError } from "./dialog.js";
-import { span, splitNames } from "./format.js";
+import { span } from "./format.js";
+import { namesField, namesOf, tagsField } from "./names.js";
 import { rehearsalFields } from "./rehearsals.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
+import { all } from "./store.js";
 const policyPath = (policy) => objectPath("backup-policies", policy);
 const savedText = ({ policy }) => `Backup policy ${policy?.name} is saved`;
 const removePolicy = (policy) => openDialog({
@@ -23,22 +25,27 @@ async function edit(old, covered = old ?? { all: true }) {
     const targets = await allPages("/backup-targets");
     if (!targets.length)
         throw new Refused(0, "There is no backup target", "add one on the Backups page");
-    const list = (name, label) => ({ name, label, value: covered[name]?.join(", "), hint: "names, separated by commas" });
+    const list = (name, label, options) => namesField(name, label, options, covered[name]);
+    const disks = all("vm").flatMap((vm) => vm.disks.map((disk) => disk.volume)).sort();
+    const isSelective = (values) => !values.all;
     openDialog({
         title: old ? `Change backup policy ${old.name}` : "Add backup policy", about: "A backup is deleted when none of its policies keeps it.",
         fields: [
-            ...(old ? [] : [{ name: "name", label: "Name", required: true, hint: "letters, digits and hyphens" }]),
+            ...(old ? [] : [{ name: "name", label: "Name", required: true, isShort: true, hint: "letters, digits and hyphens" }]),
             { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: old?.target },
             { name: "all", label: "All VMs, including future ones", kind: "check", value: covered.all },
-            list("except", "Except these VMs"), list("vms", "Or only these VMs"), list("tags", "And the VMs with these tags"),
-            list("volumes", "Volumes"), list("exclude_disks", "Excluded disks"),
-            ...scheduleFields(old?.schedule), ...rehearsalFields(old?.rehearse),
+            { ...list("except", "Except these VMs", namesOf("vm")), when: (values) => !isSelective(values) },
+            { ...list("vms", "These VMs", namesOf("vm")), when: isSelective },
+            { ...tagsField(covered.tags), label: "And the VMs with these tags", when: isSelective },
+            { ...list("volumes", "Volumes", namesOf("volume")), isRare: !covered.volumes?.length },
+            { ...list("exclude_disks", "Excluded disks", disks), isRare: !covered.exclude_disks?.length },
+            ...scheduleFields(old?.schedule), ...rehearsalFields(old?.rehearse).map((field) => ({ ...field, isRare: !old?.rehearse })),
         ],
         verb: "Save",
         request: ({ name = old?.name, target, all, except, vms, tags, volumes, exclude_disks, rehearse, wait_seconds, ...schedule }) => [
             old ? "PUT" : "POST", old ? policyPath(old) : "/backup-policies",
             {
-                name, target, all, except: splitNames(except), vms: splitNames(vms), tags: splitNames(tags), volumes: splitNames(volumes), exclude_disks: splitNames(exclude_disks), schedule: readSchedule(schedule),
+                name, target, all, except, vms, tags, volumes, exclude_disks, schedule: readSchedule(schedule),
                 rehearse: rehearse ? { every_seconds: Number(rehearse), wait_seconds } : null,
             },
             old,

@@ -20,10 +20,8 @@ const takeSnapshot = (of) => openDialog({
     about: of.type === "vm" ? "The snapshot holds all disks at one instant, but not the memory." : undefined,
     fields: [{ name: "name", label: "Name", hint: "defaults to the current time" }, { name: "description", label: "Description" }],
     verb: "Take snapshot",
-    act: async (values) => {
-        const { name, frozen } = await callApi("POST", `${pathOf(of)}/snapshots`, values);
-        return `Snapshot ${name} is taken${frozen ? ", with its file systems frozen" : ""}`;
-    },
+    request: (values) => ["POST", `${pathOf(of)}/snapshots`, values],
+    done: ({ name, frozen }) => `Snapshot ${name} is taken${frozen ? ", with its file systems frozen" : ""}`,
 });
 /** Describes an object that keeps deleted data in use, such as `clone test`. */
 export const holderText = ({ type, name }) => `${type.replace("-", " ")} ${name}`;
@@ -40,10 +38,8 @@ const clone = (of, snapshot, missing = []) => openDialog({
         ...leaveOut(missing),
     ],
     verb: "Clone",
-    act: async ({ name, copies, partial }) => {
-        await callApi("POST", `${pathOf(of)}/clone`, { name, snapshot, partial, copies: copies ? Number(copies) : undefined });
-        go(pageOf({ type: of.type, name: String(name) }));
-    },
+    request: ({ name, copies, partial }) => ["POST", `${pathOf(of)}/clone`, { name, snapshot, partial, copies: copies ? Number(copies) : undefined }],
+    done: (_, { name }) => go(pageOf({ type: of.type, name: String(name) })),
 });
 function rollBack(of, snapshot) {
     const isRunning = of.type === "vm" && !!one("vm", of.name)?.host;
@@ -91,7 +87,7 @@ async function backUp(of) {
     openDialog({
         title: `Back up ${of.name}`, about: "Only the changes since the last backup are read. This backup stays until you delete it.",
         fields: [target], verb: "Back up",
-        act: async ({ target }) => void (await callApi("POST", `${targetPath(targets.find(({ name }) => name === target))}/backups`, { name: fullName(of) })),
+        request: ({ target }) => ["POST", `${targetPath(targets.find(({ name }) => name === target))}/backups`, { name: fullName(of) }],
     });
 }
 export const unscheduleSnapshots = {
@@ -117,7 +113,7 @@ export const protections = (type, fits) => [
     { label: "Take snapshot…", role: "operator", route: "POST /vms/{vm}/snapshots", vm: ({ name }) => nameOfVm({ type, name }), part: "snapshots", fits, run: ({ name, id }) => takeSnapshot({ type, name, id }) },
     { label: "Schedule snapshots…", role: "admin", part: "snapshots", fits, run: ({ name, id }) => void scheduleSnapshots({ type, name, id }).catch(showError) },
     { label: "Clone…", role: "admin", fits, run: ({ name, id }) => clone({ type, name, id }) },
-    { label: "Change copies…", role: "admin", fits, run: ({ name, id }) => setCopies({ type, name, id }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
+    { label: "Change copies…", menu: "Protect", role: "admin", fits, run: ({ name, id }) => setCopies({ type, name, id }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
     { label: "Back up now…", role: "operator", route: "POST /backup-targets/{target}/backups", vm: ({ name }) => nameOfVm({ type, name }), part: "backups", fits, run: ({ name, id }) => void backUp({ type, name, id }).catch(showError) },
     { label: "Add backup policy…", role: "admin", part: "backups", fits, run: ({ name }) => addPolicyFor(type === "vm" ? { vms: [name] } : { volumes: [name] }) },
 ];
@@ -130,8 +126,8 @@ function unlessHostsFailed(done, failed) {
 }
 const targetOptions = (target) => [
     { name: "append_only", label: "Append-only", kind: "check", value: target?.append_only, hint: "the cluster deletes nothing; another computer prunes" },
-    { name: "bytes_per_second", label: "Bandwidth", kind: "size", value: target?.bytes_per_second ? `${Math.round(target.bytes_per_second / 1024)}K` : "", hint: "per second for each job, like 20M; empty for no limit" },
-    { name: "check_bytes", label: "Limit of the check", kind: "size", value: target?.check_bytes ? `${Math.ceil(target.check_bytes / 1024)}K` : "", hint: "data that the daily check may download, like 50G; empty for no limit" },
+    { name: "bytes_per_second", label: "Bandwidth", kind: "size", value: target?.bytes_per_second ? `${Math.round(target.bytes_per_second / 1024)}K` : "", isRare: !target?.bytes_per_second, hint: "per second for each job, like 20M; empty for no limit" },
+    { name: "check_bytes", label: "Limit of the check", kind: "size", value: target?.check_bytes ? `${Math.ceil(target.check_bytes / 1024)}K` : "", isRare: !target?.check_bytes, hint: "data that the daily check may download, like 50G; empty for no limit" },
 ];
 export const changeTarget = {
     label: "Change…", role: "admin",
@@ -173,8 +169,8 @@ const addTarget = (label, about, hint, credentials = []) => ({
             ...targetOptions(), { name: "chunk_bytes", label: "Chunk size", kind: "size", isRare: true, hint: "64K to 4M for a new repository", fallback: DEFAULTS.chunk_size },
         ],
         verb: "Add",
-        act: async ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, ...credentials }) => {
-            const added = await callApi("POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, credentials });
+        request: ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, ...credentials }) => ["POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, credentials }],
+        done: (added, { password }) => {
             if (!added.password_unconfirmed)
                 return unlessHostsFailed(`Backup target ${added.name} is added. Its repository was found, with ${count(added.backups, "backup")}`, added.failed_hosts);
             showPassword(added, added.password ?? String(password), failedHosts(added.failed_hosts));

@@ -1,6 +1,6 @@
 import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
 import { useAnswer } from "./answer.js";
-import { callApi, objectPath } from "./api.js";
+import { objectPath } from "./api.js";
 import { openDialog } from "./dialog.js";
 import { span, time } from "./format.js";
 import { State, Text } from "./parts.js";
@@ -40,7 +40,7 @@ export const rehearsalActions = [
             const path = pathOf(status);
             openDialog({
                 title: `Last rehearsal of ${status.name}`, about: _jsx(Screen, { path: path, last: status.rehearsals.last }), dismiss: "Close", verb: "Rehearse again",
-                act: () => callApi("POST", path, {}).then(() => startedText(status)),
+                request: () => ["POST", path, {}], done: () => startedText(status),
             });
         },
     },

@@ -74,6 +74,7 @@ export const TAG_FIELDS = {
     "POST /backup-targets/{target}/backups/{backup}/restore": ["in_place", "accept_loss", "force"],
     "POST /backups/{name}/rehearsals/{target}": ["wait_seconds"],
     "POST /vm-actions": ["action", "names", "tags"],
+    "POST /vm-batch": ["names", "work"],
     "PATCH /vms/{vm}": ["cpus", "cores_per_socket", "cpu", "memory", "uefi", "secure_boot", "tpm", "windows", "boot", "physical_block_size", "freeze", "upgrade_hardware", "note"],
     "POST /vms/{vm}/disks": ["size", "bus"],
     "PATCH /vms/{vm}/disks/{volume}": ["bus", "boot_first"],

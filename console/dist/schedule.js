@@ -23,13 +23,13 @@ export function scheduleFields(current) {
     const intervals = [...new Set([...INTERVALS, ...(every_seconds ? [every_seconds] : [])])].sort((a, b) => a - b);
     return [
         { name: "every_seconds", label: "Interval", kind: "choice", value: String(every_seconds), fallback: current ? undefined : DEFAULTS.interval, options: intervals.map((seconds) => [String(seconds), interval(seconds)]) },
+        { name: "at", label: "Time of day", value: timeOfDay(offset_seconds), sentAs: "offset_seconds", isShort: true, hint: "of one of the runs" },
         { name: "keep", label: "Keep the latest", kind: "number", value: keep || undefined },
         { name: "keep_daily", label: "Keep daily", kind: "number", value: keep_daily || undefined, hint: "the last one of this many days" },
         { name: "keep_weekly", label: "Keep weekly", kind: "number", value: keep_weekly || undefined, hint: "the last one of this many weeks" },
         { name: "keep_monthly", label: "Keep monthly", kind: "number", value: keep_monthly || undefined, hint: "the last one of this many months" },
-        { name: "keep_yearly", label: "Keep yearly", kind: "number", value: keep_yearly || undefined, hint: "the last one of this many years" },
-        { name: "at", label: "Time of day", value: timeOfDay(offset_seconds), hint: "of one of the runs" },
-        { name: "zone", label: "Time zone", value: zone ?? undefined, hint: "like Europe/Berlin; defaults to UTC" },
+        { name: "keep_yearly", label: "Keep yearly", kind: "number", value: keep_yearly || undefined, hint: "the last one of this many years", isRare: !keep_yearly },
+        { name: "zone", label: "Time zone", value: zone ?? undefined, options: Intl.supportedValuesOf("timeZone"), isShort: true, hint: "like Europe/Berlin; defaults to UTC" },
     ];
 }
 /** Converts the values of `scheduleFields` to the API's format. */

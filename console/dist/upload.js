@@ -11,12 +11,18 @@ const PASSING = [0, 502, 503, 504];
 /** Fails if the host refuses the image. Otherwise the transfer goes on in the background. */
 export async function beginUpload(file, image) {
     const upload = await callApi("POST", "/uploads", { ...image, source: file.name, size: file.size });
-    void transfer(file, `upload of ${image.name}`, upload);
+    void transfer(file, `upload of ${image.name}`, upload, () => callApi("POST", `/uploads/${upload.id}/finish`));
 }
-async function transfer(file, what, { id, idle_timeout_ms }) {
+/** Works like `beginUpload` for an OVA. `use` gets the ID of the complete upload, which the host keeps for its import. */
+export async function beginOvaUpload(file, use) {
+    const upload = await callApi("POST", "/uploads", { name: "", source: file.name, size: file.size, for_import: true });
+    void transfer(file, `upload of ${file.name}`, upload, () => use(upload.id));
+}
+async function transfer(file, what, { id, idle_timeout_ms }, finish) {
     const [path, started_ms, end] = [`/uploads/${id}`, now.value, new AbortController()];
     const { signal } = end;
     let [sent, progressedAt] = [0, Date.now()];
+    let isFinished = false;
     const show = (description) => {
         const shown = { description, started_ms, progress: { done_bytes: sent, total_bytes: file.size }, cancel: () => (end.abort(), note(`The ${what} is cancelled`)) };
         if (!signal.aborted)
@@ -30,7 +36,8 @@ async function transfer(file, what, { id, idle_timeout_ms }) {
     signal.addEventListener("abort", () => {
         transfers.value = Object.fromEntries(Object.entries(transfers.value).filter(([other]) => other !== id));
         // If this request fails, the host discards the upload later.
-        fetch(`/v1${path}`, { method: "DELETE", keepalive: true }).catch(() => { });
+        if (!isFinished)
+            fetch(`/v1${path}`, { method: "DELETE", keepalive: true }).catch(() => { });
     });
     addEventListener("beforeunload", (event) => event.preventDefault(), { signal });
     addEventListener("pagehide", () => end.abort(), { signal });
@@ -40,7 +47,8 @@ async function transfer(file, what, { id, idle_timeout_ms }) {
             // This request also reports why the host has ended the upload.
             const { received } = await callApi("GET", path);
             await send(`${path}?offset=${received}`, file.slice(received), signal, (bytes) => advance(received + bytes));
-            await callApi("POST", `${path}/finish`);
+            await finish();
+            isFinished = true;
             break;
         }
         catch (error) {

@@ -16,7 +16,7 @@ export function settingFields(now, isRare = false) {
         { name: "cores_per_socket", label: "Cores per socket", kind: "number", value: now.cores_per_socket, hint: "0 puts all CPUs in one socket", isRare },
         { name: "cpu", label: "CPU model", value: now.cpu, hint: "cluster migrates to all hosts; host has all features; or a model from a host's page", isRare },
         { name: "physical_block_size", label: "Physical block size", kind: "choice", options: ["4096", "512"], value: String(now.physical_block_size), isRare },
-        { name: "cdrom", label: "CD-ROM", kind: "choice", options: media, value: now.cdroms[0], isRare },
+        { name: "cdrom", sentAs: "cdroms", label: "CD-ROM", kind: "choice", options: media, value: now.cdroms[0], isRare },
         { name: "second_cdrom", label: "Second CD-ROM", kind: "choice", options: media, value: now.cdroms[1], isRare },
         { name: "boot", label: "Boot order", kind: "choice", options: orders, value: now.boot.join(), isRare },
         { name: "priority", label: "Priority", kind: "number", value: now.priority, hint: "higher values start first if not all VMs fit", isRare },

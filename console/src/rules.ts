@@ -78,6 +78,7 @@ export const TAG_FIELDS = {
   "POST /backup-targets/{target}/backups/{backup}/restore": ["in_place","accept_loss","force"],
   "POST /backups/{name}/rehearsals/{target}": ["wait_seconds"],
   "POST /vm-actions": ["action","names","tags"],
+  "POST /vm-batch": ["names","work"],
   "PATCH /vms/{vm}": ["cpus","cores_per_socket","cpu","memory","uefi","secure_boot","tpm","windows","boot","physical_block_size","freeze","upgrade_hardware","note"],
   "POST /vms/{vm}/disks": ["size","bus"],
   "PATCH /vms/{vm}/disks/{volume}": ["bus","boot_first"],
@@ -119,6 +120,9 @@ export type TagRoute =
   | "DELETE /tasks/{task}"
   | "GET /tasks/{task}"
   | "POST /vm-actions"
+  | "DELETE /vm-batch"
+  | "GET /vm-batch"
+  | "POST /vm-batch"
   | "GET /vms"
   | "DELETE /vms/{vm}"
   | "GET /vms/{vm}"
@@ -140,10 +144,11 @@ export type TagRoute =
   | "POST /vms/{vm}/start"
   | "POST /vms/{vm}/stop"
   | "POST /vms/{vm}/thaw"
+  | "GET /vms/{vm}/thumbnail"
   | "GET /volumes"
   | "GET /volumes/{volume}"
   | "GET /volumes/{volume}/losses"
   | "POST /volumes/{volume}/resize"
   | "GET /watch"
   | "GET /why/{object}";
-export type Collection = "admin-token" | "alarm-targets" | "alarms" | "api-tokens" | "backup-policies" | "backup-targets" | "backups" | "bin" | "certificate" | "chap" | "cluster-test" | "cluster" | "cpus" | "credentials" | "diagnosis" | "disks" | "domains" | "events" | "grants" | "ha" | "held-space" | "hosts" | "images" | "import-fingerprints" | "import-plans" | "imports" | "join" | "join-tokens" | "login" | "login-links" | "login-options" | "login-policy" | "login-providers" | "logout" | "me" | "mutes" | "network-check" | "networks" | "pools" | "rules" | "salvage" | "stats" | "status" | "summary" | "tasks" | "trust" | "uploads" | "users" | "vm-actions" | "vm-balance" | "vms" | "volumes" | "watch" | "why";
+export type Collection = "admin-token" | "alarm-targets" | "alarms" | "api-tokens" | "backup-policies" | "backup-targets" | "backups" | "bin" | "certificate" | "chap" | "cluster-test" | "cluster" | "cpus" | "credentials" | "diagnosis" | "disks" | "domains" | "events" | "grants" | "ha" | "held-space" | "hosts" | "images" | "import-fingerprints" | "import-plans" | "imports" | "join" | "join-tokens" | "login" | "login-links" | "login-options" | "login-policy" | "login-providers" | "logout" | "me" | "mutes" | "network-check" | "networks" | "pools" | "rules" | "salvage" | "stats" | "status" | "summary" | "tasks" | "trust" | "uploads" | "users" | "vm-actions" | "vm-balance" | "vm-batch" | "vms" | "volumes" | "watch" | "why";

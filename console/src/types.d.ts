@@ -106,7 +106,7 @@ export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; 
 export type BalanceState = "balanced" | "rebalancing" | "waiting" | "uneven" | "paused";
 
 /** A request to begin the upload of an image. Its `source` is required, and is the name of the client's file. */
-export type BeginUpload = { checksum?: string | null; checksums?: string | null; copies?: number | null; from_vm?: string | null; kind?: ImageKind | null; name: string; pool?: string | null; size: number; source?: string | null; };
+export type BeginUpload = { checksum?: string | null; checksums?: string | null; copies?: number | null; for_import?: boolean; from_vm?: string | null; kind?: ImageKind | null; name: string; pool?: string | null; size: number; source?: string | null; };
 
 /** A deleted volume or virtual machine that can be restored. */
 export type BinEntry = { deleted_ms: number; expires_ms: number; held_by: (Holder)[]; id: number; name: string; size: number; tags?: (string)[]; type: SubjectType; warnings?: (string)[]; };
@@ -253,7 +253,7 @@ export type CredentialList = { items: (Credential)[]; next?: string | null; revi
 export type DeclareLost = { accept_loss?: boolean; };
 
 /** The result of declaring a disk, a host or a failure domain lost. */
-export type DeclaredLost = { losses?: (string)[]; };
+export type DeclaredLost = { losses: (string)[]; };
 
 /** The result of deleting a volume, a virtual machine, an image, a snapshot or an entry of the bin. */
 export type Deleted = { bin_entry?: number | null; held_by: (Holder)[]; losses?: (Loss)[]; restore_needs_admin?: boolean; };
@@ -445,7 +445,7 @@ export type ImportReport = { error?: ApiError | null; interruption?: string | nu
 export type ImportState = "waiting" | "checking" | "copying" | "ready" | "imported" | "already-imported" | "refused" | "failed" | "cancelled" | "awaits-last-run" | "preparing" | "unprepared";
 
 /** A request to import virtual machines. They are created stopped. */
-export type ImportVms = { copies?: number | null; datastores?: Record<string, string>; disk_bus?: DiskBus | null; except?: (string)[]; fingerprint?: string | null; interface_model?: InterfaceModel | null; interface_networks?: (string)[]; name?: string | null; names?: Record<string, string>; networks?: Record<string, string>; new_identity?: boolean; only?: (string)[]; overcommit?: boolean; password?: string | null; pool?: string | null; prepare?: boolean; settings?: VmSettingsPatch; source?: string; ssh_key?: string | null; tags?: (string)[]; warm?: boolean; without?: (string)[]; xml?: string | null; };
+export type ImportVms = { copies?: number | null; datastores?: Record<string, string>; disk_bus?: DiskBus | null; except?: (string)[]; fingerprint?: string | null; interface_model?: InterfaceModel | null; interface_networks?: (string)[]; name?: string | null; names?: Record<string, string>; networks?: Record<string, string>; new_identity?: boolean; only?: (string)[]; overcommit?: boolean; password?: string | null; pool?: string | null; prepare?: boolean; settings?: VmSettingsPatch; source?: string; ssh_key?: string | null; tags?: (string)[]; upload?: string | null; warm?: boolean; without?: (string)[]; xml?: string | null; };
 
 /** A virtual machine of a source. */
 export type ImportedVm = { boot_disk?: string | null; changed: (string)[]; devices?: (SourceDevice)[]; elapsed_ms?: number | null; error?: ApiError | null; estimated_ms?: number | null; filtered: (string)[]; is_continued?: boolean; key: string; left_out: (string)[]; name: string; obstacles?: (ApiError)[]; original_name: string; preparations: (string)[]; progress?: Progress | null; read_bytes: number; source_networks: (string)[]; state: ImportState; vm?: CreateVm | null; warnings?: (string)[]; };
@@ -564,6 +564,9 @@ export type ObjectType = "cluster" | "host" | "disk" | "pool" | "volume" | "vm" 
 /** A moment that a diagnosis is not about. */
 export type OtherMoment = { lines: (QuotedLine)[]; };
 
+/** The caller's batch on the responding host. */
+export type OwnVmBatch = { batch?: VmBatch | null; };
+
 /** The address and identity of a host. */
 export type Peer = { address: string; key: string; };
 
@@ -587,6 +590,9 @@ export type PoolSpace = { free_bytes: number; needed_bytes: number; pool: string
 
 /** A current problem in the cluster. */
 export type Problem = { advice: string; affected?: number; code: Code; severity: Severity; since_ms?: number | null; subject: Subject; summary: string; };
+
+/** A problem and its cause, as positions in `problems`, counted from 0. */
+export type ProblemEffect = { cause: number; problem: number; };
 
 /** The progress of a task. */
 export type Progress = { done_bytes: number; remaining_seconds?: number | null; total_bytes: number; };
@@ -801,11 +807,14 @@ export type SpreadPlan = { bytes: number; copies: number; has_space: boolean; se
 /** A virtual machine's place in the start order. */
 export type StartOrder = { after: (string)[]; is_ready?: boolean | null; ready: Readiness; ready_delay_seconds: number; wait_seconds: number; waits_for: (string)[]; };
 
+/** A request to do the same work for several virtual machines. Nothing happens if a name matches none. */
+export type StartVmBatch = { names: (string)[]; work: VmWork; };
+
 /** Load charts for the cluster, a host, a virtual machine or a volume. All charts share a time axis. */
 export type Stats = { charts: (Chart)[]; from_ms: number; step_ms: number; unreachable_hosts: (number)[]; };
 
 /** The state of the cluster, including its hosts, pools and volumes. */
-export type Status = { answered_by: number; cluster: string; control_quorum: boolean; domains?: DomainPromise | null; health: Health; hosts: (Host)[]; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; pools: (Pool)[]; problems: (Problem)[]; rebuild?: Rebuild | null; segments: SegmentCounts; unreachable_hosts: (number)[]; version: string; volumes: (Volume)[]; };
+export type Status = { answered_by: number; cluster: string; control_quorum: boolean; domains?: DomainPromise | null; effects?: (ProblemEffect)[]; health: Health; hosts: (Host)[]; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; pools: (Pool)[]; problems: (Problem)[]; rebuild?: Rebuild | null; segments: SegmentCounts; unreachable_hosts: (number)[]; version: string; volumes: (Volume)[]; };
 
 /** The object that a problem affects. */
 export type Subject = { id: string; type: ObjectType; };
@@ -845,6 +854,9 @@ export type TestReport = { rows: (TestRow)[]; step?: string | null; };
 
 /** The result of one check. */
 export type TestRow = { advice: string; check: string; result: string; subject: string; verdict: Verdict; };
+
+/** A small picture of a virtual machine's screen. */
+export type Thumbnail = { base64: string; };
 
 /** A newly created join token. */
 export type Token = { command: string; expires_ms: number; id?: string; token: string; };
@@ -938,6 +950,9 @@ export type VmAfterDetach = { boot: (BootDevice)[]; canonical_uuid?: string; cdr
 /** The balance of the hosts' memory, and the migrations that would improve the placement. */
 export type VmBalance = { automatic: boolean; has_more: boolean; hosts: (HostMemory)[]; left_out: (string)[]; migrating: (string)[]; moves: (VmMove)[]; requested: boolean; waiting_reason?: string | null; };
 
+/** The progress of a batch. It has ended when no virtual machine is waiting or active. */
+export type VmBatch = { active: (string)[]; cancelled: number; done: number; failures: (VmFailure)[]; waiting: number; warnings: (string)[]; work: VmWork; };
+
 /** The first-boot data of a virtual machine. `password_hash` and `user_data` are always null, because they may be secret. */
 export type VmCloudInit = { gateway?: string | null; has_password: boolean; instance_id?: string | null; ip?: string | null; name_servers?: (string)[]; password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; user_data_kind?: UserDataKind | null; user_data_sha256?: string | null; volume?: string | null; };
 
@@ -946,6 +961,9 @@ export type VmDisk = { attaching: boolean; bus: DiskBus; cloud_init?: boolean; c
 
 /** Details of how a virtual machine stopped. */
 export type VmEnded = { at_ms: number; cause: string; host: number; host_name: string; reason: string; };
+
+/** The reason why a batch has failed for one virtual machine. */
+export type VmFailure = { error: string; hint?: string | null; vm: string; };
 
 /** A network interface of a virtual machine. */
 export type VmInterface = { addresses: (string)[]; allowed: (Allowance)[]; attaching: boolean; detaching: boolean; down: boolean; dropped_frames?: Record<string, number>; mac: string; model: InterfaceModel; network: string; pending_model?: InterfaceModel | null; rate?: number | null; static_address?: string | null; };
@@ -973,6 +991,13 @@ export type VmSummaries = { at_ms: number; vms: (VmSummary)[]; };
 
 /** The load and the backups of a virtual machine. */
 export type VmSummary = { backup: Protection; id: number; last_backup_ms?: number | null; load?: Load | null; };
+
+/** The work for each virtual machine of a batch. */
+export type VmWork = { migrate: MigrateVm; } | { snapshot: CreateSnapshot; } | { backup: VmWorkBackup; } | { tag: VmWorkTag; };
+
+export type VmWorkBackup = { target: string; };
+
+export type VmWorkTag = { add?: (string)[]; remove?: (string)[]; };
 
 /** A volume. */
 export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations_version?: number | null; revision: string; rollback?: RollbackState | null; size: number; snapshots: number; };

@@ -1,5 +1,4 @@
 import { jsx as _jsx } from "preact/jsx-runtime";
-import { callApi } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { Text } from "../parts.js";
 import { go } from "../place.js";
@@ -22,7 +21,7 @@ export const alarmActions = [
                 { name: "reason", label: "Reason", required: true },
             ],
             verb: "Mute",
-            act: async (values) => void (await callApi("POST", "/mutes", { code: alarm.code, subject: alarm.subject, ...withNumbers(values, "seconds") })),
+            request: (values) => ["POST", "/mutes", { code: alarm.code, subject: alarm.subject, ...withNumbers(values, "seconds") }],
         }),
     },
     { label: "Diagnose", role: "admin", run: (alarm) => go(`/diagnosis?at=${alarm.since_ms}`), fits: (alarm) => alarm.since_ms != null },
@@ -37,7 +36,7 @@ const target = (kind, label, fields) => ({
             { name: "min_severity", label: "Minimum severity", kind: "choice", fallback: DEFAULTS.min_severity, options: ["warning", "critical"] },
         ],
         verb: "Add",
-        act: async ({ name, min_severity, ...via }) => void (await callApi("POST", "/alarm-targets", { name, via: { [kind]: via }, min_severity })),
+        request: ({ name, min_severity, ...via }) => ["POST", "/alarm-targets", { name, via: { [kind]: via }, min_severity }],
     }),
 });
 export const alarmCreations = [

@@ -38,7 +38,7 @@ export const clusterCreations = [
                 { name: "image", label: "Image", kind: "choice", options: all("image").filter((image) => !image.task).map((image) => image.name), required: true },
                 { name: "memory", label: "Memory", kind: "size", fallback: DEFAULTS.memory }, { name: "uefi", label: "Boot with UEFI", kind: "check", isRare: true },
             ],
-            act: (values) => callApi("POST", "/cluster-test", values).then(() => "the results appear on the page Hosts"),
+            request: (values) => ["POST", "/cluster-test", values], done: () => "the results appear on the page Hosts",
         }),
     },
     {
@@ -46,7 +46,7 @@ export const clusterCreations = [
         run: () => openDialog({
             title: "Update the CPU baseline", verb: "Update",
             about: "The baseline becomes the best model that all hosts can run now, which may be an older one. Running guests keep their CPU until they are stopped and started.",
-            act: () => callApi("POST", "/cpus/update").then(() => "the baseline is updated"),
+            request: () => ["POST", "/cpus/update"], done: () => "the baseline is updated",
         }),
     },
     {
@@ -107,7 +107,7 @@ export const clusterCreations = [
                     name: "takeover_seconds", label: "Seconds", required: true, hint: "longer than your network takes to recover",
                     value: String((await callApi("GET", "/ha")).takeover_seconds),
                 }],
-            verb: "Apply", act: async (values) => void (await callApi("PATCH", "/ha", withNumbers(values, "takeover_seconds"))),
+            verb: "Apply", request: (values) => ["PATCH", "/ha", withNumbers(values, "takeover_seconds")],
         }),
     },
 ];

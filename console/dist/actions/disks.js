@@ -1,5 +1,5 @@
 import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
-import { callApi, dryRun } from "../api.js";
+import { dryRun } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes } from "../format.js";
 import { Icon } from "../icons.js";
@@ -13,7 +13,7 @@ export const diskActions = [
             title: `Evacuate disk ${disk.path} of ${hostName(disk.host)}?`,
             about: "Each copy is rebuilt on another disk before it is dropped. The disk keeps serving and receives no new copies.",
             plan: async () => diskEvacuationPlan(await dryRun("PUT", `/disks/${disk.id}/evacuation`, { on: true })),
-            verb: "Evacuate", act: async () => void (await callApi("PUT", `/disks/${disk.id}/evacuation`, { on: true })),
+            verb: "Evacuate", request: () => ["PUT", `/disks/${disk.id}/evacuation`, { on: true }],
         }),
     },
     {
@@ -40,7 +40,7 @@ export const diskCreations = [
                 { name: "size", label: "Size", kind: "size", hint: "only for a file that does not exist yet" },
                 ...poolField("choose one"),
             ],
-            verb: "Add", act: async (values) => void (await callApi("POST", "/disks", values)),
+            verb: "Add", request: (values) => ["POST", "/disks", values],
         }),
     },
 ];

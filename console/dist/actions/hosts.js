@@ -1,7 +1,8 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-import { callApi, dryRun, objectPath } from "../api.js";
+import { dryRun, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { Icon } from "../icons.js";
+import { domainNames } from "../names.js";
 import { Text } from "../parts.js";
 import { hostName } from "../store.js";
 import { giveUp, leavePage } from "./shared.js";
@@ -14,15 +15,15 @@ function expulsionPlan(plan) {
 }
 export const hostActions = [
     {
-        label: "Begin maintenance…", role: "operator", fits: (host) => !host.maintenance && host.state === "up",
+        label: "Begin maintenance…", isMain: true, role: "operator", fits: (host) => !host.maintenance && host.state === "up",
         run: (host) => openDialog({
             title: `Evacuate ${host.name} for maintenance?`, about: "Its VMs migrate to other hosts. No VM starts on it until you end maintenance.",
             plan: async () => evacuationPlan(await dryRun("PUT", `${hostPath(host)}/maintenance`, { on: true })),
-            verb: "Begin", act: async () => void (await callApi("PUT", `${hostPath(host)}/maintenance`, { on: true })),
+            verb: "Begin", request: () => ["PUT", `${hostPath(host)}/maintenance`, { on: true }],
         }),
     },
     {
-        label: "End maintenance", role: "operator", fits: (host) => host.maintenance ?? false,
+        label: "End maintenance", isMain: true, role: "operator", fits: (host) => host.maintenance ?? false,
         order: (host) => ["PUT", `${hostPath(host)}/maintenance`, `${host.name} can run VMs again`, { on: false }],
     },
     {
@@ -30,7 +31,7 @@ export const hostActions = [
         order: (host) => ["PUT", `${hostPath(host)}/maintenance`, `The VMs return to ${host.name}, one at a time`, { on: false, return_vms: true }],
     },
     {
-        label: "Rename…", role: "admin",
+        label: "Rename…", menu: "Edit", role: "admin",
         run: (host) => openDialog({
             title: `Rename ${host.name}`, about: "Nothing restarts. The host keeps its ID.",
             fields: [{ name: "name", label: "Name", value: host.name, required: true }],
@@ -39,10 +40,10 @@ export const hostActions = [
         }),
     },
     {
-        label: "Set failure domain…", role: "admin",
+        label: "Set failure domain…", menu: "Edit", role: "admin",
         run: (host) => openDialog({
             title: `Failure domain of ${host.name}`, about: "The rack or room with which this host may fail. Copies may move if the cluster spreads over domains.",
-            fields: [{ name: "failure_domain", label: "Name", value: host.failure_domain ?? "" }],
+            fields: [{ name: "failure_domain", label: "Name", value: host.failure_domain ?? "", options: domainNames() }],
             verb: "Save", request: (values) => ["PATCH", hostPath(host), { failure_domain: values.failure_domain ?? "" }, host],
         }),
     },
@@ -58,7 +59,7 @@ export const hostActions = [
         label: "End quarantine…", role: "operator", fits: (host) => Boolean(host.quarantine_reason),
         run: (host) => openDialog({
             title: `End the quarantine of ${host.name}?`, about: `The host is the last choice for VMs, because ${host.quarantine_reason}.`,
-            verb: "End quarantine", act: async () => void (await callApi("POST", `${hostPath(host)}/end-quarantine`)),
+            verb: "End quarantine", request: () => ["POST", `${hostPath(host)}/end-quarantine`],
         }),
     },
     {
@@ -111,8 +112,8 @@ export const hostCreations = [
         run: () => openDialog({
             title: "Add a host to the cluster", about: "You get a command to run on the new host. It is valid once, for one day. Install Holdfast there first.", verb: "Continue",
             fields: [{ name: "tie_breaker", label: "As a tie-breaker for two hosts, without disks or VMs", kind: "check" }],
-            act: async ({ tie_breaker }) => {
-                const made = await callApi("POST", "/join-tokens");
+            request: () => ["POST", "/join-tokens"],
+            done: (made, { tie_breaker }) => {
                 const command = tie_breaker ? made.command.replace("--disk PATH", "--tie-breaker") : made.command;
                 openDialog({ title: "Run this on the new host", about: _jsx("code", { class: "secret", children: command }), verb: "Done", act: async () => "the host is listed once it has joined" });
             },

@@ -1,4 +1,4 @@
-import { callApi, objectPath } from "../api.js";
+import { objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { freedNote } from "../protection.js";
 import { cluster, hostName } from "../store.js";
@@ -16,6 +16,7 @@ export const openUpload = (about) => openDialog({
         { name: "source", label: "File", kind: "file", required: true, hint: "an ISO, or a disk as raw, qcow2, vmdk or vhdx" },
         { name: "name", label: "Name", hint: "defaults to the name of the file" }, ...commonFields(),
     ],
+    equivalent: ({ source, ...image }) => ["POST", "/images", { name: nameOf(source), ...image, source: source.name, upload: true }],
     verb: "Upload", act: ({ source, ...image }) => beginUpload(source, { name: nameOf(source), ...image }),
 });
 export const imageActions = [
@@ -47,7 +48,7 @@ export const imageCreations = [
                 { name: "source", label: "URL or file", hint: `a file on ${hostName(cluster.value?.answered_by)}, below paths.allowed of its holdfast.toml` },
                 ...commonFields(),
             ],
-            verb: "Download", act: async (values) => void (await callApi("POST", "/images", values)),
+            verb: "Download", request: (values) => ["POST", "/images", values],
         }),
     },
 ];

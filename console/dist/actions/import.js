@@ -2,19 +2,38 @@ import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-ru
 // The dialogs that begin an import: its source, and the login of an ESXi host. The page of its plan follows.
 import { signal } from "@preact/signals";
 import { callApi } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { exactBytes, splitNames } from "../format.js";
+import { openDialog, warn } from "../dialog.js";
+import { exactBytes } from "../format.js";
+import { tagsField } from "../names.js";
 import { go } from "../place.js";
 import { cluster, hostName } from "../store.js";
+import { beginOvaUpload } from "../upload.js";
 import { busField, modelField } from "../vm-settings.js";
 import { copies, poolField, withNumbers } from "./shared.js";
 /** This tab's latest plan or import. Its request may hold a password, so it is stored nowhere, and ends with a reload. */
 export const draft = signal(undefined);
 /** Starts a dry run, and opens its page. `ticks` has the rows that the user has selected or deselected. */
 export async function checkImport(request, ticks = {}) {
+    go(await beginPlan(request, ticks));
+}
+/** Starts a dry run, and returns the path of its page. */
+async function beginPlan(request, ticks = {}) {
     const { id } = await callApi("POST", "/import-plans", request);
     draft.value = { task: id, request, isPlan: true, ticks };
-    go(`/imports/${id}`);
+    return `/imports/${id}`;
+}
+/** Uploads an OVA, and then plans its import. A user who has gone on to other work gets a link instead of the page. */
+function uploadAndCheck(file, request) {
+    if (!/\.ova$/i.test(file.name))
+        throw new Error(`${file.name} is not an OVA. Put other files into an allowed folder of a host.`);
+    const begunAt = location.href;
+    return beginOvaUpload(file, async (upload) => {
+        const page = await beginPlan({ ...request, source: file.name, upload });
+        if (location.href === begunAt && !document.querySelector("dialog[open]"))
+            go(page);
+        else
+            warn([`${file.name} has arrived. To import it, open the report of its dry run in the list of tasks within an hour.`]);
+    });
 }
 /** Asks for the login after the user has compared the host's key, so that an impostor gets no password. */
 export async function openLogin(request) {
@@ -51,24 +70,34 @@ function fields(old) {
     ];
     const hint = _jsxs(_Fragment, { children: ["An ESXi host, like ", _jsx("code", { children: "esxi://root@esx1/datastore1" }), ". Or an OVA, OVF, VMX or libvirt XML file, or a folder, on ", hostName(cluster.value?.answered_by), ", below paths.allowed of its holdfast.toml."] });
     return [
-        { name: "source", label: "Source", required: true, hint, value: old.source },
-        { name: "tags", label: "Tags", hint: "optional, like wave1", value: old.tags?.join(", ") },
+        { name: "source", label: "Source", hint, value: old.source },
+        { name: "file", label: "Or upload an OVA from this computer", kind: "file" },
+        tagsField(old.tags, "optional, like wave1"),
         { name: "warm", label: "Warm run: copy the data below a vSphere snapshot while the VMs run", kind: "check", hint: "A later import without this copies only the rest.", value: old.warm },
         { name: "prepare", label: "Add virtio drivers to the guests with virt-v2v, after a snapshot", kind: "check", value: old.prepare },
         ...rare.map((field) => ({ ...field, isRare: true })),
     ];
 }
+function requestOf({ memory, datastores, ...values }, old) {
+    const kept = values.source === old.source ? { names: old.names, networks: old.networks, without: old.without, upload: old.upload, fingerprint: old.fingerprint } : {};
+    const request = { ...kept, ...withNumbers(values, "copies"), settings: { memory: memory } };
+    const pairs = (datastores ?? []).map((line) => line.split("="));
+    if (pairs.length > 0)
+        request.datastores = Object.fromEntries(pairs.map(([datastore, ...folder]) => [datastore, folder.join("=")]));
+    return request;
+}
 /** Opens the first dialog, with the choices of an earlier request. */
 export const openImport = (old = {}) => openDialog({
     title: "Import VMs", about: "You see what was found before anything is imported. The source is never changed.",
     fields: fields(old), verb: "Continue",
-    act: ({ memory, tags, datastores, ...values }) => {
-        const kept = values.source === old.source ? { names: old.names, networks: old.networks, without: old.without, fingerprint: old.fingerprint } : {};
-        const request = { ...kept, ...withNumbers(values, "copies"), tags: splitNames(tags), settings: { memory: memory } };
-        const pairs = (datastores ?? []).map((line) => line.split("="));
-        if (pairs.length > 0)
-            request.datastores = Object.fromEntries(pairs.map(([datastore, ...folder]) => [datastore, folder.join("=")]));
-        return request.source?.startsWith("esxi://") ? openLogin(request) : checkImport(request);
+    equivalent: ({ file, ...values }) => ["POST", "/import-plans", requestOf({ ...values, source: file.name || values.source }, old)],
+    act: ({ file, ...values }) => {
+        const request = requestOf(values, old);
+        if (file.name)
+            return uploadAndCheck(file, request);
+        if (!request.source)
+            throw new Error("Name a source, or choose an OVA to upload.");
+        return request.source.startsWith("esxi://") ? openLogin(request) : checkImport(request);
     },
 });
 export const importCreation = { type: "vm", label: "Import…", role: "admin", run: () => openImport() };

@@ -1,9 +1,9 @@
-import { callApi, objectPath } from "../api.js";
+import { objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { leavePage } from "./shared.js";
 export const networkActions = [
     {
-        label: "Edit…", role: "admin",
+        label: "Edit…", isMain: true, role: "admin",
         run: (network) => openDialog({
             title: `Edit network ${network.name}`, about: "Enter a bridge that exists on each host, or a device on which Holdfast creates one.",
             fields: [
@@ -33,7 +33,7 @@ export const networkCreations = [
                 { name: "uplink", label: "Device", hint: "like eth1" }, { name: "vlan", label: "VLAN", kind: "number", hint: "the hosts tag the frames" },
                 { name: "trunk", label: "Trunk", hint: "instead of one VLAN, like 10,20-29; the guests tag their frames", isRare: true },
             ],
-            verb: "Create", act: async (values) => void (await callApi("POST", "/networks", values)),
+            verb: "Create", request: (values) => ["POST", "/networks", values],
         }),
     },
 ];

@@ -1,23 +1,35 @@
+import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Refused, dryRun } from "../api.js";
 import { openDialog, warn } from "../dialog.js";
-import { bytes, exactBytes } from "../format.js";
+import { bytes, count, exactBytes } from "../format.js";
+import { Icon } from "../icons.js";
+import { tagsField } from "../names.js";
+import { Text } from "../parts.js";
 import { go } from "../place.js";
 import { WINDOWS } from "../rules.js";
 import { all, one } from "../store.js";
 import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
 import { openUpload } from "./images.js";
+import { openImport } from "./import.js";
 import { copies, poolField, withNumbers } from "./shared.js";
-const WAYS = { iso: "Install from an ISO", disk: "Start from an image", template: "Start from a template", empty: "Begin with an empty disk" };
+const WAYS = {
+    template: "Start from a template", disk: "Start from an image", iso: "Install from an ISO",
+    import: "Import from VMware, an OVA or libvirt", empty: "Begin with an empty disk",
+};
 const GUESTS = { linux: "Linux", windows: "Windows", other: "Another system" };
 const imagesOf = (kind) => all("image").filter((image) => image.kind === kind && !image.task && !image.template).map((image) => image.name);
 const templates = () => all("image").filter((image) => image.template && !image.task).map((image) => image.name);
 const words = (text) => String(text ?? "").match(/[^\s,]+/g) ?? undefined;
+const NAME = { name: "name", label: "Name", required: true, isShort: true };
+const hasLogin = ({ first_boot }) => first_boot !== "user-data";
 const CLOUD_INIT = [
-    { name: "user", label: "Login user", hint: "user, keys and address need an image with cloud-init" },
-    { name: "ssh_keys", label: "Public SSH keys", kind: "lines" },
-    { name: "ip", label: "Static address", hint: "like 192.0.2.10/24; otherwise the guest uses DHCP" },
-    { name: "gateway", label: "Gateway" },
-    { name: "name_servers", label: "Name servers", hint: "separated by commas" },
-    { name: "user_data", label: "User-data", kind: "document", hint: "instead of user and keys: #cloud-config, a script, Ignition, Talos or a Windows answer file" },
+    { name: "first_boot", label: "First boot", kind: "choice", options: [["login", "Create a user"], ["user-data", "Run my user-data"]], value: "login", hint: "the image must support it" },
+    { name: "user", label: "Login user", isShort: true, when: hasLogin, hint: "optional; needs cloud-init" },
+    { name: "ssh_keys", label: "Public SSH keys", kind: "lines", when: hasLogin },
+    { name: "user_data", label: "User-data", kind: "document", when: (values) => !hasLogin(values), hint: "#cloud-config, a script, Ignition, Talos or a Windows answer file" },
+    { name: "ip", label: "Static address", hint: "like 192.0.2.10/24; otherwise DHCP", isShort: true, isRare: true },
+    { name: "gateway", label: "Gateway", isShort: true, isRare: true },
+    { name: "name_servers", label: "Name servers", hint: "separated by commas", isRare: true },
 ];
 const LAST = [
     { name: "overcommit", label: "Overcommit: create it even if some VMs could not restart after a host failure", kind: "check", isRare: true },
@@ -29,13 +41,13 @@ function templateFields(template) {
     const settings = settingFields(template);
     const setting = (name) => settings.find((field) => field.name === name);
     return [
-        { name: "name", label: "Name", required: true },
-        setting("cpus"), setting("memory"),
+        NAME,
         { name: "disk_size", label: "First disk", kind: "size", value: exactBytes(template.disks[0].size) },
-        setting("high_availability"),
+        setting("cpus"), setting("memory"),
         { name: "networks", label: "Networks", kind: "several", options: ["user", ...all("network").map((network) => network.name)], hint: `defaults to those of the template: ${networks}` },
         ...CLOUD_INIT,
-        { name: "tags", label: "Tags", hint: "separated by commas" },
+        tagsField(),
+        { ...setting("high_availability"), isRare: true },
         ...LAST,
     ];
 }
@@ -62,7 +74,7 @@ function fieldsFor(way, guest) {
     // Only Linux is sure to bring its own virtio drivers. The devices for Windows suit other systems too.
     const isLinux = guest === "linux";
     const candidates = [
-        { name: "name", label: "Name", required: true },
+        NAME,
         way === "iso" && setting("cdrom", { label: "ISO", options: imagesOf("iso"), required: true }),
         way === "disk" && { name: "image", label: "Image", kind: "choice", options: imagesOf("disk"), required: true },
         way === "empty" && setting("boot"),
@@ -75,9 +87,9 @@ function fieldsFor(way, guest) {
         way === "iso" && isWindows && setting("second_cdrom", { label: "Drivers", options: [["", "none"], ...imagesOf("iso")], hint: "a second ISO, for virtio" }),
         asksFirmware ? FIRMWARE : setting("uefi"),
         ...(isWindows && !asksFirmware ? [setting("secure_boot"), setting("tpm")] : []),
-        networks.length > 0 && { name: "networks", label: "Networks", kind: "several", options: networks, hint: "defaults to NAT, with outgoing connections only" },
-        ...(way === "disk" ? CLOUD_INIT.map((field) => ({ ...field, isRare: !isLinux })) : []),
-        { name: "tags", label: "Tags", hint: "separated by commas" },
+        networks.length > 0 && { name: "networks", label: "Networks", kind: "several", sentAs: "interfaces", options: networks, hint: "defaults to NAT, with outgoing connections only" },
+        ...(way === "disk" ? CLOUD_INIT.map((field) => ({ ...field, isRare: field.isRare || !isLinux })) : []),
+        tagsField(),
     ];
     const first = candidates.filter((field) => !!field);
     const rare = [
@@ -86,65 +98,93 @@ function fieldsFor(way, guest) {
     ];
     return [...first, ...rare.map((field) => ({ ...field, isRare: true }))];
 }
-/** Turns the fields for tags and for cloud-init into their form in a request. */
-function withFirstBoot({ tags, user, ssh_keys = [], ip, gateway, name_servers, user_data, ...rest }) {
+/** Turns the fields for cloud-init into their form in a request. */
+function withFirstBoot({ first_boot: _, user, ssh_keys = [], ip, gateway, name_servers, user_data, ...rest }) {
     const hasCloudInit = [user, ...ssh_keys, ip, gateway, name_servers, user_data].some(Boolean);
     const cloud_init = { user, ssh_keys, ip, gateway, name_servers: words(name_servers), user_data };
-    return { ...rest, tags: words(tags), ...(hasCloudInit && { cloud_init }) };
+    return { ...rest, ...(hasCloudInit && { cloud_init }) };
 }
 function requestOf(guest, values) {
     const { firmware, size, bus, networks = [], model, tags, cloud_init, ...rest } = withFirstBoot(values);
     const chosen = networks;
     return {
         ...withNumbers(changedSettings(defaultsFor(guest), rest), "copies"),
-        windows: guest === "windows",
+        windows: guest === "windows" || undefined,
         uefi: firmware ? firmware === "uefi" : rest.uefi,
         tags, cloud_init,
         interfaces: chosen.length ? chosen.map((network) => ({ network, model })) : [{ model }],
         ...(rest.image ? { disk_bus: bus } : { disks: [{ size, bus }] }),
     };
 }
-function openDetails(way, guest) {
-    if (way === "template")
-        return templates().length === 1 ? openTemplate(templates()[0]) : chooseTemplate();
-    if ((way === "iso" || way === "disk") && !imagesOf(way).length) {
-        return openUpload(`The cluster has no finished ${way === "iso" ? "ISO" : "disk image"} yet. Upload one, or download one on the page Images. Then create the VM.`);
-    }
-    return openDialog({
-        title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(way, guest),
-        verb: "Create", request: (values) => ["POST", "/vms", requestOf(guest, values)], done: showCreated,
-    });
+function firstBootText({ cloud_init }) {
+    const keys = cloud_init?.ssh_keys?.length;
+    if (cloud_init?.user_data)
+        return "runs your user-data";
+    return cloud_init?.user && `creates the user ${cloud_init.user}${keys ? ` with ${count(keys, "SSH key")}` : ""}`;
+}
+/** Returns the rows of the summary. `base` has the settings that the request leaves open. */
+function summaryRows(vm, base, template) {
+    const setting = (name) => (vm[name] ?? base[name]);
+    const size = vm.disks?.[0]?.size ?? vm.disk_size ?? template?.disks[0]?.size ?? one("image", vm.image ?? "")?.size;
+    const chosen = vm.networks?.length ? vm.networks : (vm.interfaces ?? template?.interfaces ?? []).map(({ network }) => network || "user");
+    const source = vm.image ? `${template ? "template" : "image"} ${vm.image}` : vm.cdroms?.length ? `ISO ${vm.cdroms.join(" and ")}` : "an empty disk";
+    return Object.entries({
+        Name: vm.name,
+        Source: source,
+        Size: `${count(setting("cpus"), "CPU")}, ${bytes(setting("memory"))} of memory`,
+        Disk: [size && bytes(size), vm.copies && count(vm.copies, "copy", "copies"), vm.pool && `pool ${vm.pool}`].filter(Boolean).join(", "),
+        Networks: chosen.map((network) => (network === "user" ? "user (NAT)" : network)).join(", ") || "none",
+        Address: vm.cloud_init?.ip,
+        Firmware: [setting("uefi") ? "UEFI" : "BIOS", setting("uefi") && setting("secure_boot") && "Secure Boot", setting("uefi") && setting("tpm") && "TPM"].filter(Boolean).join(", "),
+        "First boot": firstBootText(vm),
+        Tags: vm.tags?.join(", "),
+        "If its host fails": setting("high_availability") ? "restarts on another host" : "waits for the host",
+        "After creation": vm.stopped ? "stays stopped" : "starts",
+    }).filter(([, text]) => text);
+}
+/** Returns the parts of a dialog that sum up and create a VM. A dry run finds the errors before the summary. */
+function creation(body, base, template) {
+    const request = (values) => ["POST", "/vms", body(values)];
+    const summary = async (values) => {
+        const { warnings = [] } = await dryRun(...request(values));
+        return (_jsxs(_Fragment, { children: [_jsx("dl", { class: "review", children: summaryRows(body(values), base, template).map(([name, text]) => _jsxs(_Fragment, { children: [_jsx("dt", { children: name }), _jsx("dd", { children: text })] })) }), warnings.map((warning) => _jsxs("p", { class: "plan", children: [_jsx(Icon, { of: "warning" }), " ", _jsx(Text, { of: warning })] }, warning))] }));
+    };
+    return { verb: "Create", request, summary, done: showCreated };
 }
 function showCreated({ warnings }, { name }) {
     go(`/vms/${name}`);
     warn(warnings);
 }
-function openTemplate(image) {
+function openDetails(source) {
+    const { way, guest, template: image = "" } = source;
+    const back = () => chooseSource(source);
+    if (way === "import")
+        return openImport();
+    if ((way === "iso" || way === "disk") && !imagesOf(way).length) {
+        return openUpload(`The cluster has no finished ${way === "iso" ? "ISO" : "disk image"} yet. Upload one, or download one on the page Images. Then create the VM.`);
+    }
+    if (way !== "template") {
+        return openDialog({ title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(way, guest), back, ...creation((values) => requestOf(guest, values), defaultsFor(guest)) });
+    }
     const template = one("image", image)?.template;
     if (!template)
-        return chooseTemplate();
-    openDialog({
-        title: `Start from the template ${image}`, about: inheritedText(template), fields: templateFields(template),
-        verb: "Create", request: (values) => ["POST", "/vms", { ...withFirstBoot(values), image }], done: showCreated,
+        throw new Refused(0, `The template ${image} no longer exists`, "", "template");
+    return openDialog({
+        title: `Start from the template ${image}`, about: inheritedText(template), fields: templateFields(template), back,
+        ...creation((values) => ({ ...withFirstBoot(values), image }), template, template),
     });
 }
-function chooseTemplate() {
+/** Opens the first form. It proposes the quickest way for which the cluster has something. */
+function chooseSource(old = {}) {
+    const quickest = templates().length ? "template" : imagesOf("disk").length && !imagesOf("iso").length ? "disk" : "iso";
     openDialog({
-        title: WAYS.template,
-        fields: [{ name: "image", label: "Template", kind: "choice", options: templates(), required: true }],
-        verb: "Next", act: async ({ image }) => openTemplate(image),
+        title: "New virtual machine",
+        fields: [
+            { name: "way", label: "Source", kind: "one", options: Object.entries(WAYS).filter(([way]) => way !== "template" || templates().length), value: old.way ?? quickest },
+            { name: "template", label: "Template", kind: "choice", options: templates(), value: old.template, isShort: false, when: ({ way }) => way === "template" },
+            { name: "guest", label: "Guest system", kind: "one", options: Object.entries(GUESTS), value: old.guest ?? "linux", when: ({ way }) => way !== "template" && way !== "import" },
+        ],
+        verb: "Next", act: async (values) => void openDetails(values),
     });
 }
-export const vmCreations = [
-    {
-        type: "vm", label: "New VM…", role: "admin",
-        run: () => openDialog({
-            title: "New virtual machine",
-            fields: [
-                { name: "way", label: "Source", kind: "one", options: Object.entries(WAYS).filter(([way]) => way !== "template" || templates().length), value: imagesOf("disk").length && !imagesOf("iso").length ? "disk" : "iso" },
-                { name: "guest", label: "Guest system", kind: "one", options: Object.entries(GUESTS), value: "linux" },
-            ],
-            verb: "Next", act: async ({ way, guest }) => void openDetails(way, guest),
-        }),
-    },
-];
+export const vmCreations = [{ type: "vm", label: "New VM…", role: "admin", run: () => chooseSource() }];

@@ -1,14 +1,15 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-import { allPages, callApi, objectPath } from "../api.js";
+import { allPages, objectPath } from "../api.js";
 import { note, openDialog, showError } from "../dialog.js";
 import { count } from "../format.js";
+import { tagNames } from "../names.js";
 import { roleText } from "../rights.js";
 import { DEFAULTS } from "../rules.js";
 import { all, me } from "../store.js";
 export const newPassword = (label) => ({ name: "password", label, kind: "password", autocomplete: "new-password", required: true, hint: "at least 12 characters and hard to guess, such as four random words" });
 const roleFields = () => [
     { name: "role", label: "Role", kind: "one", value: DEFAULTS.role, options: [["viewer", "viewer: read only"], ["operator", "operator: also start, stop and use VMs"], ["admin", "admin: also change and delete"]] },
-    { name: "tag", label: "Only VMs with this tag", options: [...new Set(all("vm").flatMap((vm) => vm.tags ?? []))].sort(), hint: "leave empty for the whole cluster" },
+    { name: "tag", label: "Only VMs with this tag", options: tagNames(), hint: "leave empty for the whole cluster" },
 ];
 /** Describes a new role with the number of its VMs, which reveals a mistyped tag. */
 const reachText = (it) => it.tag ? `${roleText(it)} (${count(all("vm").filter((vm) => vm.tags?.includes(it.tag)).length, "VM")})` : `${it.role} in the whole cluster`;
@@ -153,8 +154,8 @@ export const peopleCreations = [
                 { name: "days", label: "Days until expiry", kind: "number", hint: "leave empty for no expiry" },
             ],
             verb: "Create",
-            act: async (values) => {
-                const { token } = await callApi("POST", "/api-tokens", values);
+            request: (values) => ["POST", "/api-tokens", values],
+            done: ({ token }, values) => {
                 openDialog({ title: `Save token ${values.name} now`, about: _jsx("code", { class: "secret", children: token }), verb: "Done", dismiss: "", act: async () => "The token is not shown again" });
             },
         }),

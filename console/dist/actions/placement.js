@@ -1,18 +1,13 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 import { Refused, callApi, dryRun, objectPath } from "../api.js";
 import { openDialog, warn } from "../dialog.js";
+import { domainNames, namesField, namesOf, tagsField } from "../names.js";
 import { all, hostName } from "../store.js";
-/** Number of VMs up to which the form offers a box for each. */
-const MAX_BOXES = 40;
-function vmsField(value = []) {
-    const options = all("vm").map((vm) => vm.name).sort();
-    return options.length > MAX_BOXES
-        ? { name: "vms", label: "VMs", kind: "lines", value: value.join("\n"), hint: "one name per line" }
-        : { name: "vms", label: "VMs", kind: "several", options, value };
-}
+const vmsField = (value) => namesField("vms", "VMs", namesOf("vm"), value);
 const hostsField = (value = []) => ({ name: "hosts", label: "Hosts", kind: "several", options: all("host").filter((host) => !host.tie_breaker).map((host) => host.name), value });
-const domainsField = (value = []) => ({ name: "domains", label: "Failure domains", kind: "lines", value: value.join("\n"), hint: "one per line, instead of hosts; the rule allows each host while it is in one" });
-const tagsField = (value = []) => ({ name: "tags", label: "Tags", kind: "lines", value: value.join("\n"), hint: "one per line; the rule also selects each VM that has one" });
+const domainsField = (value) => ({ ...namesField("domains", "Failure domains", domainNames(), value), hint: "instead of hosts; the rule allows each host while it is in one" });
+const ruleTagsField = (value) => tagsField(value, "the rule also selects each VM that has one");
+const isOnlyOn = ({ kind }) => kind === "only-on";
 const strictField = (value = false) => ({ name: "strict", label: "Strict: keep a VM off rather than start it against the rule", kind: "check", value });
 const path = (rule) => objectPath("rules", rule);
 const showWarnings = (saved) => warn([...(saved.conflicts ?? []), ...(saved.warnings ?? [])]);
@@ -22,7 +17,7 @@ export const ruleActions = [
         label: "Edit…", role: "admin",
         run: (rule) => openDialog({
             title: `Edit rule ${rule.name}`, about: ABOUT,
-            fields: [vmsField(rule.vms), tagsField(rule.tags), ...(rule.kind === "only-on" ? [rule.domains?.length ? domainsField(rule.domains) : hostsField(rule.hosts)] : []), strictField(rule.strict)],
+            fields: [vmsField(rule.vms), ruleTagsField(rule.tags), ...(rule.kind === "only-on" ? [rule.domains?.length ? domainsField(rule.domains) : hostsField(rule.hosts)] : []), strictField(rule.strict)],
             verb: "Save", done: showWarnings,
             request: (values) => {
                 // The rule may also have VMs in the bin, which a whole list would drop.
@@ -60,12 +55,12 @@ export const migrationActions = [
             title: "Limit the migrations", about: "All migrations from or to one host share this rate, including those in progress. The storage keeps the rest of the link.",
             fields: [{ name: "migration_rate", label: "Rate limit", value: now ? now / 1e6 : undefined, hint: "Mbit/s; empty for half of the link's speed" }],
             verb: "Apply",
-            act: async (values) => {
+            request: (values) => {
                 const megabits = Number(values.migration_rate ?? 0);
                 if (values.migration_rate != null && !(megabits > 0 && Number.isFinite(megabits))) {
                     throw new Refused(0, "Rate limit: enter a number above 0, or leave the field empty", "", "migration_rate");
                 }
-                await callApi("PATCH", "/cluster/settings", { migration_rate: megabits && Math.max(1, Math.round(megabits * 1e6)) });
+                return ["PATCH", "/cluster/settings", { migration_rate: megabits && Math.max(1, Math.round(megabits * 1e6)) }];
             },
         }),
     },
@@ -78,9 +73,8 @@ export const placementCreations = [
             fields: [
                 { name: "name", label: "Name", required: true },
                 { name: "kind", label: "Keep the VMs", kind: "one", value: "apart", options: [["apart", "apart"], ["together", "together"], ["only-on", "on certain hosts or in certain failure domains"]] },
-                { name: "by_domain", label: "Apart means in different failure domains", kind: "check", value: false },
-                vmsField(), tagsField(), { ...hostsField(), hint: "only for a rule that keeps the VMs on certain hosts" },
-                { ...domainsField(), hint: "only for a rule that keeps the VMs in certain failure domains; one per line" }, strictField(),
+                { name: "by_domain", label: "In different failure domains", kind: "check", when: ({ kind }) => kind === "apart" },
+                vmsField(), ruleTagsField(), { ...hostsField(), when: isOnlyOn }, { ...domainsField(), when: isOnlyOn }, strictField(),
             ],
             verb: "Create", request: (values) => ["POST", "/rules", values], done: showWarnings,
         }),

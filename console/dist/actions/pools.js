@@ -1,5 +1,5 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-import { callApi, dryRun, objectPath } from "../api.js";
+import { dryRun, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, span } from "../format.js";
 import { Text } from "../parts.js";
@@ -16,7 +16,7 @@ const setRebalancing = (verb, paused, about) => ({
     run: (pool) => openDialog({
         title: `${verb} the rebalancing of pool ${pool.name}?`, about,
         plan: async () => rebalancingPlan(await dryRun("PUT", rebalancingPath(pool), { paused: false })),
-        verb, act: async () => void (await callApi("PUT", rebalancingPath(pool), { paused })),
+        verb, request: () => ["PUT", rebalancingPath(pool), { paused }],
     }),
 });
 const reclaimDelays = (pool) => [...new Set([600, 3600, 86400, pool.reclaim_after_seconds ?? 600])].sort((a, b) => a - b);
@@ -33,7 +33,7 @@ export const poolActions = [
                     options: [["never", "Never; only raise an alarm"], ...reclaimDelays(pool).map((seconds) => [String(seconds), `After ${span(seconds * 1000)} of shortage`])],
                 }],
             verb: "Save",
-            act: async ({ after }) => void (await callApi("PUT", `${poolPath(pool)}/reclaim`, { after_seconds: after === "never" ? null : Number(after) }, pool)),
+            request: ({ after }) => ["PUT", `${poolPath(pool)}/reclaim`, { after_seconds: after === "never" ? null : Number(after) }, pool],
         }),
     },
     {
@@ -51,7 +51,7 @@ export const poolCreations = [
         run: () => openDialog({
             title: "New pool", about: "A pool keeps one kind of disks apart. Add its disks on the pages of the hosts.",
             fields: [{ name: "name", label: "Name", required: true }],
-            verb: "Create", act: async (values) => void (await callApi("POST", "/pools", values)),
+            verb: "Create", request: (values) => ["POST", "/pools", values],
         }),
     },
 ];

@@ -1,16 +1,19 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The actions on a VM.
 import { obstacles } from "../actions.js";
-import { callApi, dryRun, objectPath } from "../api.js";
+import { dryRun, objectPath } from "../api.js";
 import { openDialog, warn } from "../dialog.js";
-import { splitNames } from "../format.js";
+import { tagsField } from "../names.js";
 import { Text } from "../parts.js";
 import { protections } from "../protection.js";
 import { permittedFields } from "../rights.js";
 import { changedStartOrder, startOrderFields } from "../start-order.js";
 import { all, may } from "../store.js";
-import { busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
+import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
 import { PERMANENTLY, binNotice, deletedNote, hostChoices, leavePage, ownerOf } from "./shared.js";
+const OVERCOMMIT = { name: "overcommit", label: "Overcommit: change it even if some VMs could not restart after a host failure", kind: "check" };
+/** The settings that change while the VM runs. */
+const IMMEDIATE_FIELDS = ["cdrom", "priority", "high_availability", "freeze"];
 const vmPath = (vm) => objectPath("vms", vm);
 const pageOf = (vm) => `/vms/${vm.name}`;
 /** Returns a sentence with the volumes that deleting the VM keeps or deletes, or nothing if there are none. */
@@ -41,8 +44,30 @@ const labelChange = ({ tags: old = [], note: oldNote = "" }, tags, note) => ({
     remove_tags: old.filter((tag) => !tags.includes(tag)),
     ...(note !== oldNote && { note }),
 });
+export const openScreen = {
+    label: "Screen", isMain: true, role: "operator", route: "GET /vms/{vm}/screen", vm: nameOf, fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "screen"),
+};
+/** Returns the action that changes only the settings with the given field names, or undefined if the user may change none of them. */
+export function changeSettings(title, names) {
+    const named = (now) => [...settingFields(now), OVERCOMMIT].filter(({ name }) => names.includes(name));
+    const fields = (now) => permittedFields("PATCH /vms/{vm}", named(now));
+    if (!fields(NEW_SETTINGS).length)
+        return undefined;
+    // The API has one list for the fields of both CD-ROMs.
+    const isInForm = (setting) => names.includes(setting === "cdroms" ? "cdrom" : setting);
+    const run = (vm) => {
+        const now = vm.pending_config ?? vm;
+        const when = names.some((name) => IMMEDIATE_FIELDS.includes(name)) ? "at once" : "at the next start";
+        openDialog({
+            title: `${title} of ${vm.name}`, about: isOff(vm) ? undefined : `The change takes effect ${when}.`,
+            fields: fields(now), verb: "Change",
+            ...change(vm, (values) => Object.fromEntries(Object.entries(changedSettings(now, values)).filter(([name]) => isInForm(name)))),
+        });
+    };
+    return { label: title, role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: isComplete, run };
+}
 export const restart = {
-    label: "Restart…", role: "operator", route: "POST /vms/{vm}/restart", vm: nameOf, bulk: "restart", fits: (vm) => vm.state === "running",
+    label: "Restart…", menu: "Power", role: "operator", route: "POST /vms/{vm}/restart", vm: nameOf, bulk: "restart", fits: (vm) => vm.state === "running",
     run: (vm) => openDialog({
         title: `Restart ${vm.name}?`,
         about: "The restart applies the pending changes. A guest that ignores the request keeps running; you can then cancel the restart, or stop the VM.",
@@ -52,15 +77,15 @@ export const restart = {
 };
 /** Returns the action that withdraws a request which waits for the guest. A start does that. */
 const cancel = (label, state) => ({
-    label, role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === state,
+    label, menu: "Power", role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === state,
     order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is no longer asked to shut down`], warnings: obstacles,
 });
 export const vmActions = [
-    { label: "Start", bulk: "start", role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`], warnings: obstacles },
-    { label: "Screen", role: "operator", route: "GET /vms/{vm}/screen", vm: nameOf, fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "screen") },
+    { label: "Start", isMain: true, bulk: "start", role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`], warnings: obstacles },
+    openScreen,
     { label: "Serial console", role: "operator", route: "GET /vms/{vm}/console", vm: nameOf, fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "console") },
     {
-        label: "Shut down", bulk: "shutdown", role: "operator", route: "POST /vms/{vm}/shutdown", vm: nameOf, fits: (vm) => vm.state === "running" || vm.state === "restarting",
+        label: "Shut down", menu: "Power", bulk: "shutdown", role: "operator", route: "POST /vms/{vm}/shutdown", vm: nameOf, fits: (vm) => vm.state === "running" || vm.state === "restarting",
         order: (vm) => ["POST", `${vmPath(vm)}/shutdown`, `${vm.name} was asked to shut down`],
     },
     restart,
@@ -74,35 +99,32 @@ export const vmActions = [
             fields: [{ name: "host", label: "To", kind: "choice", options: [["", "the best host"], ...hostChoices(vm.host)] }],
             plan: (values) => planOfTask("POST", `${vmPath(vm)}/migrate`, values),
             verb: "Migrate",
-            act: async (values) => void (await callApi("POST", `${vmPath(vm)}/migrate`, values)),
+            request: (values) => ["POST", `${vmPath(vm)}/migrate`, values],
         }),
     },
     {
-        label: "Change…", role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: isComplete,
+        label: "Change…", menu: "Edit", role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: isComplete,
         run: (vm) => openDialog({
             title: `Change ${vm.name}`,
             about: isOff(vm) ? undefined : !may("admin") ? "The changes take effect at the next start." : "CD-ROMs, priority and the restart on another host change at once. The rest takes effect at the next start.",
-            fields: permittedFields("PATCH /vms/{vm}", [
-                ...settingFields(vm.pending_config ?? vm),
-                { name: "overcommit", label: "Overcommit: change it even if some VMs could not restart after a host failure", kind: "check" },
-            ]),
+            fields: permittedFields("PATCH /vms/{vm}", [...settingFields(vm.pending_config ?? vm), OVERCOMMIT]),
             verb: "Change",
             ...change(vm, (values) => ({ ...changedSettings(vm.pending_config ?? vm, values), ...(!may("admin") && { cdroms: undefined }) })),
         }),
     },
     {
-        label: "Tags and note…", role: "admin",
+        label: "Tags and note…", menu: "Edit", role: "admin",
         run: (vm) => openDialog({
             title: `Tags and note of ${vm.name}`,
             fields: [
-                { name: "tags", label: "Tags", value: vm.tags?.join(", "), hint: "separated by commas; backup policies and roles can select VMs by tag" },
+                tagsField(vm.tags, "backup policies and roles can select VMs by tag"),
                 { name: "note", label: "Note", kind: "lines", value: vm.note },
             ],
-            verb: "Save", ...change(vm, (values) => labelChange(vm, splitNames(values.tags), values.note.join("\n"))),
+            verb: "Save", ...change(vm, (values) => labelChange(vm, values.tags, values.note.join("\n"))),
         }),
     },
     {
-        label: "Start order…", role: "admin",
+        label: "Start order…", menu: "Edit", part: "start-order", role: "admin",
         run: (vm) => openDialog({
             title: `Start order of ${vm.name}`,
             about: "The order holds for every start, also after a failover or a power cut. It never stops a running VM.",
@@ -110,14 +132,14 @@ export const vmActions = [
         }),
     },
     {
-        label: "Note…", role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: () => !may("admin"),
+        label: "Note…", menu: "Edit", role: "admin", route: "PATCH /vms/{vm}", vm: nameOf, fits: () => !may("admin"),
         run: (vm) => openDialog({
             title: `Note of ${vm.name}`, fields: [{ name: "note", label: "Note", kind: "lines", value: vm.note }],
             verb: "Save", ...change(vm, ({ note }) => ({ note: note.join("\n") })),
         }),
     },
     {
-        label: "Rename…", role: "admin", fits: isComplete,
+        label: "Rename…", menu: "Edit", role: "admin", fits: isComplete,
         run: (vm) => openDialog({
             title: `Rename ${vm.name}`, about: "Nothing restarts. The VM's volumes and backups follow the name. The guest keeps its own host name.",
             fields: [{ name: "name", label: "Name", value: vm.name, required: true }, { name: "force", label: "Even if a client uses its volumes", kind: "check" }],
@@ -135,7 +157,7 @@ export const vmActions = [
         }),
     },
     {
-        label: "Add disk…", role: "admin", route: "POST /vms/{vm}/disks", vm: nameOf, part: "disks", fits: isComplete,
+        label: "Add disk…", menu: "Edit", role: "admin", route: "POST /vms/{vm}/disks", vm: nameOf, part: "disks", fits: isComplete,
         run: (vm) => {
             const free = all("volume").filter((volume) => !ownerOf(volume)).map((volume) => volume.name);
             const leaving = vm.disks.filter((disk) => disk.detaching).map(({ volume }) => [volume, `${volume} (keep it attached)`]);
@@ -147,29 +169,29 @@ export const vmActions = [
                     busField(),
                 ]),
                 verb: "Add",
-                act: async (values) => void (await callApi("POST", `${vmPath(vm)}/disks`, values)),
+                request: (values) => ["POST", `${vmPath(vm)}/disks`, values],
             });
         },
     },
     {
-        label: "Add interface…", role: "admin", part: "networks", fits: isComplete,
+        label: "Add interface…", menu: "Edit", role: "admin", part: "networks", fits: isComplete,
         run: (vm) => openDialog({
             title: `Add a network interface to ${vm.name}`,
             fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }, modelField(vm.interfaces[0]?.model)],
             verb: "Add",
-            act: async (values) => void (await callApi("POST", `${vmPath(vm)}/interfaces`, values)),
+            request: (values) => ["POST", `${vmPath(vm)}/interfaces`, values],
         }),
     },
     ...protections("vm", isComplete),
     {
-        label: "Reset…", role: "operator", route: "POST /vms/{vm}/reset", vm: nameOf, isDangerous: true, fits: (vm) => vm.state === "running" || vm.state === "paused",
+        label: "Reset…", menu: "Power", role: "operator", route: "POST /vms/{vm}/reset", vm: nameOf, isDangerous: true, fits: (vm) => vm.state === "running" || vm.state === "paused",
         run: (vm) => openDialog({
             title: `Reset ${vm.name}?`,
             verb: "Reset", request: () => ["POST", `${vmPath(vm)}/reset`],
         }),
     },
     {
-        label: "Stop…", bulk: "stop", role: "operator", route: "POST /vms/{vm}/stop", vm: nameOf, isDangerous: true, fits: (vm) => !isOff(vm),
+        label: "Stop…", menu: "Power", bulk: "stop", role: "operator", route: "POST /vms/{vm}/stop", vm: nameOf, isDangerous: true, fits: (vm) => !isOff(vm),
         run: (vm) => openDialog({
             title: `Stop ${vm.name}?`,
             verb: "Stop", request: () => ["POST", `${vmPath(vm)}/stop`],

@@ -1,5 +1,5 @@
 import { jsxs as _jsxs } from "preact/jsx-runtime";
-import { callApi, dryRun, objectPath } from "../api.js";
+import { dryRun, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, exactBytes } from "../format.js";
 import { go } from "../place.js";
@@ -7,15 +7,16 @@ import { protections } from "../protection.js";
 import { all } from "../store.js";
 import { PERMANENTLY, binNotice, copies, deletedNote, hostChoices, leavePage, ownerOf, poolField, templateOf, withNumbers } from "./shared.js";
 const volumePath = (volume) => objectPath("volumes", volume);
+export const resize = {
+    label: "Resize…", isMain: true, role: "admin", route: "POST /volumes/{volume}/resize", vm: ownerOf, fits: (volume) => !templateOf(volume),
+    run: (volume) => openDialog({
+        title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,
+        fields: [{ name: "size", label: "New size", kind: "size", value: exactBytes(volume.size), required: true }],
+        verb: "Resize", request: (values) => ["POST", `${volumePath(volume)}/resize`, values, volume],
+    }),
+};
 export const volumeActions = [
-    {
-        label: "Resize…", role: "admin", route: "POST /volumes/{volume}/resize", vm: ownerOf, fits: (volume) => !templateOf(volume),
-        run: (volume) => openDialog({
-            title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,
-            fields: [{ name: "size", label: "New size", kind: "size", value: exactBytes(volume.size), required: true }],
-            verb: "Resize", act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resize`, values, volume)),
-        }),
-    },
+    resize,
     { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `Checking all copies of ${volume.name}`] },
     ...protections("volume"),
     {
@@ -24,10 +25,7 @@ export const volumeActions = [
             title: `Flatten ${volume.name}?`,
             about: `The volume copies the blocks that it inherits from ${volume.origin}, and stays in use. Its existing snapshots keep reading the origin until they are deleted.`,
             verb: "Flatten",
-            act: async () => {
-                await callApi("POST", `${volumePath(volume)}/flatten`);
-                return `Flattening ${volume.name}`;
-            },
+            request: () => ["POST", `${volumePath(volume)}/flatten`], done: () => `Flattening ${volume.name}`,
         }),
     },
     {
@@ -81,10 +79,7 @@ export const volumeCreations = [
             title: "New volume",
             fields: [{ name: "name", label: "Name", required: true }, { name: "size", label: "Size", kind: "size", required: true, hint: "like 40G" }, copies(), ...poolField()],
             verb: "Create",
-            act: async (values) => {
-                await callApi("POST", "/volumes", withNumbers(values, "copies"));
-                go(`/volumes/${values.name}`);
-            },
+            request: (values) => ["POST", "/volumes", withNumbers(values, "copies")], done: (_, { name }) => go(`/volumes/${name}`),
         }),
     },
     {

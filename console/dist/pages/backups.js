@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { ActionButtons, Creations } from "../actions.js";
 import { copies, poolField, withNumbers } from "../actions/shared.js";
 import { useList } from "../answer.js";
-import { allPages, callApi } from "../api.js";
+import { allPages } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, span, time } from "../format.js";
 import { Icon } from "../icons.js";
@@ -49,10 +49,8 @@ const backupActions = [
                 copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField(), networksField, diskField, identityField, retentionField] : []), lossField,
             ],
             verb: "Restore",
-            act: async (values) => {
-                await callApi("POST", `${backupPath(backup)}/restore`, { ...withNumbers(values, "copies"), networks: replacements(values.networks) });
-                return `Restoring as ${values.name}`;
-            },
+            request: (values) => ["POST", `${backupPath(backup)}/restore`, { ...withNumbers(values, "copies"), networks: replacements(values.networks) }],
+            done: (_, values) => `Restoring as ${values.name}`,
         }),
     },
     { label: "Verify", role: "operator", order: (backup) => ["POST", `${targetPath(backup.listedIn)}/verify`, `Reading backup ${shortId(backup)} back`, { backup: backup.id }] },
@@ -164,10 +162,8 @@ const targetActions = [
             title: `Prune ${target.name}`, about: "Pruning applies the retention, and frees the space of deleted backups within two days.",
             fields: [{ name: "now", label: "Free the space at once", kind: "check", hint: "interrupted backups lose their progress" }],
             verb: "Prune",
-            act: async (values) => {
-                await callApi("POST", `${targetPath(target)}/prune`, values);
-                return `Pruning ${target.name}`;
-            },
+            request: (values) => ["POST", `${targetPath(target)}/prune`, values],
+            done: () => `Pruning ${target.name}`,
         }),
     },
     {

@@ -2,7 +2,6 @@ import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-ru
 // The bin: deleted volumes and VMs that can be restored, and deleted data that clones keep in use.
 import { ActionButtons } from "../actions.js";
 import { useAnswer, useList } from "../answer.js";
-import { callApi } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, minute, time } from "../format.js";
 import { Age, Section, Text } from "../parts.js";
@@ -24,10 +23,8 @@ const entryActions = [
                 { name: "force", label: "Even if its policies then delete some of its backups", kind: "check", isRare: true },
             ],
             verb: "Restore",
-            act: async (values) => {
-                const restored = await callApi("POST", `/bin/${id}/restore`, values);
-                return _jsxs(_Fragment, { children: [_jsx("a", { href: pathOf(restored), children: restored.name }), " is restored"] });
-            },
+            request: (values) => ["POST", `/bin/${id}/restore`, values],
+            done: (restored) => _jsxs(_Fragment, { children: [_jsx("a", { href: pathOf(restored), children: restored.name }), " is restored"] }),
         }),
     },
     {

@@ -15,6 +15,7 @@ const install = (current) => openDialog({
         { name: "chain", label: "Certificate", kind: "file", hint: "PEM, with the intermediate certificates.", required: true },
         { name: "key", label: "Private key", kind: "file", hint: "PEM, not encrypted.", required: true },
     ],
+    equivalent: (values) => ["PUT", "/certificate", values],
     act: async ({ name, chain, key }) => {
         await callApi("PUT", "/certificate", { name, chain: await read(chain), key: await read(key) });
         return `The certificate for ${name} is installed`;

@@ -1,6 +1,6 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The list of hosts, and the detail page of a host.
-import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
+import { Creations, BulkActions, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { FailureDomains } from "../domains.js";
@@ -9,16 +9,18 @@ import { ClusterTest, CpuModels } from "../hardware.js";
 import { History } from "../history.js";
 import { diskState, file, hostColumns, hostState, summaryOf } from "../host-parts.js";
 import { LoadBar, Unknown, useCurrent } from "../load.js";
-import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
+import { Age, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
 import { all, cluster } from "../store.js";
 import { Table } from "../table.js";
 import { UpdateProgress, UpgradeReminder } from "../update.js";
+import { Card, Notice, ObjectPage } from "./object.js";
 import { HostedVms } from "./vm-list.js";
+import { HighAvailability } from "./failover.js";
 /** Describes a drive from its SMART data. */
 const drive = ({ smart }) => !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
 const encryption = (isEncrypted) => (isEncrypted ? "encrypted" : "not encrypted");
 const memory = (host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
-export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, { summary: useCurrent("/summary") }), _jsx(FailureDomains, {}), _jsx(UpgradeReminder, {}), _jsx(UpdateProgress, {}), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
+export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, { summary: useCurrent("/summary") }), _jsx(HighAvailability, {}), _jsx(FailureDomains, {}), _jsx(UpgradeReminder, {}), _jsx(UpdateProgress, {}), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
 const HostTable = ({ summary }) => (_jsx(Table, { title: "Hosts", rows: all("host"), id: (host) => host.id, sort: "host", empty: "No hosts.", tools: _jsxs(_Fragment, { children: [_jsx(Creations, { of: "host" }), _jsx(Creations, { of: "all-hosts" })] }), many: (hosts) => _jsx(BulkActions, { of: "host", them: hosts, name: (host) => host.name }), act: (host) => _jsx(ActionMenu, { of: "host", it: host, name: host.name }), columns: [
         ...hostColumns(summary),
         { title: "Domain", by: (host) => host.failure_domain ?? "", wide: true, rare: true },
@@ -39,39 +41,57 @@ function Guard({ of: { guard, name } }) {
     const witnesses = guard.witnesses.map((id) => all("host").find((host) => host.id === id)?.name ?? `host ${id}`);
     return (_jsxs(_Fragment, { children: [!guard.running && _jsx("p", { children: _jsx(State, { of: "silent", children: "The guard is not running. This is its last report." }) }), guard.total === 0 && _jsx("p", { class: "dim", children: "No open findings." }), guard.total > 0 && (_jsx("ul", { class: "alarms", children: guard.findings.map(({ id, severity, text, advice, since_ms }) => (_jsxs("li", { class: severity, children: [_jsx(SeverityMark, { of: severity }), _jsxs("div", { children: [_jsx("p", { children: text }), _jsxs("p", { class: "advice", children: [_jsx("b", { children: "To do" }), " ", _jsx(Text, { of: `on this host, ${advice}` })] })] }), _jsxs("span", { class: "since", children: [_jsx(Age, { at: since_ms, isOngoing: true }), _jsx("code", { children: id })] })] }, id))) })), unlisted > 0 && _jsx("p", { class: "dim", children: _jsx(Text, { of: `${unlisted} more: run \`holdfast guard check\` on this host.` }) }), guard.approvals.map(({ id, text, until_ms }) => _jsxs("p", { children: [_jsx("b", { children: "Planned work" }), " is approved until ", time(until_ms), " for ", text, " ", _jsx("code", { children: id })] }, id)), guard.not_checked.map((what) => _jsxs("p", { class: "dim", children: ["Not checked: ", what] }, what)), _jsx("p", { class: "dim", children: _jsx(Text, { of: `Witnessed by ${witnesses.join(" and ") || "nobody"}. To read this host's journal there, run \`holdfast guard changes --host ${name}\`.` }) })] }));
 }
+const Disks = ({ host }) => (_jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === host.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: all("disk").filter((disk) => disk.host === host.id), id: (disk) => disk.id, empty: "No disks.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [
+            { title: "Path", by: (disk) => disk.path },
+            { title: "State", by: diskState, show: (disk) => _jsx(State, { of: diskState(disk) }) },
+            { title: "Used", by: (disk) => disk.free, show: (disk) => _jsx(UsageBar, { free: disk.free, size: disk.size }) },
+            { title: "Free", by: (disk) => disk.free, show: (disk) => bytes(disk.free), right: true, wide: true },
+            { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
+            { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
+            { title: "Journal", by: (disk) => disk.journal?.fill_percent ?? -1, show: ({ journal }) => journal && _jsxs("span", { title: `The share that copies and snapshots fill. The journal has ${bytes(journal.size)}.`, children: [journal.fill_percent, " %"] }), right: true, wide: true },
+            { title: "Encrypted", by: ({ encrypted }) => (encrypted == null ? "" : encrypted ? "yes" : "no"), wide: true },
+            { title: "Drive", by: drive, show: (disk) => _jsx("span", { title: drive(disk), children: drive(disk) }), wide: true, rare: true, short: true },
+            { title: "Pool", by: (disk) => disk.pool, wide: true },
+            { title: "ID", by: (disk) => disk.id, show: (disk) => _jsx("code", { children: disk.id.slice(0, 8) }), wide: true },
+        ] }) }));
+function SummaryTab({ host, detail }) {
+    const live = useCurrent(`/hosts/${host.id}`)?.live;
+    const placement = [...all("host").map((host) => host.state), ...all("vm").map((vm) => vm.host)];
+    const loss = useAnswer(`/ha/what-if/${host.id}`, placement).is;
+    const vms = all("vm").filter((vm) => vm.host === host.id).length;
+    const hardware = detail?.hardware;
+    const load = live?.load ?? undefined;
+    return (_jsxs(_Fragment, { children: [_jsxs("div", { class: "cards", children: [_jsx(Card, { title: "Now", of: [
+                            ["CPU", hardware && _jsxs(_Fragment, { children: [_jsx(LoadBar, { percent: load?.cpu_percent, label: "CPU in use" }), " ", _jsxs("small", { children: ["of ", count(hardware.cpus, "CPU")] })] })],
+                            ["Memory", hardware && _jsxs(_Fragment, { children: [_jsx(LoadBar, { percent: load && (100 * load.memory_used) / hardware.memory, label: "memory in use" }), " ", _jsxs("small", { children: ["of ", bytes(hardware.memory)] })] })],
+                            ["VMs", vms ? _jsxs("a", { href: `/hosts/${host.id}?tab=vms`, children: [vms, ", with ", bytes(memory(host)), " of memory"] }) : "none"],
+                        ] }), _jsx(Card, { title: "In the cluster", of: [
+                            ["If it fails", host.state === "up" && loss && failover(loss)], ["Votes", host.voter ? "yes" : "no"], ["Domain", host.failure_domain], ["Address", host.address],
+                        ] }), _jsx(Card, { title: "Software", of: [["Version", live ? `Holdfast ${live.version}` : _jsx(Unknown, {})], ["Kernel", live?.kernel]] })] }), _jsx(Disks, { host: host }), _jsx(Charts, { of: `host:${host.id}` })] }));
+}
+function HardwareTab({ host, detail }) {
+    const { hardware, encryption: files } = detail ?? {};
+    return (_jsxs("div", { class: "cards settings", children: [_jsx(Card, { title: "Processor", of: [
+                    ["Model", hardware?.processor ?? _jsx(Unknown, {})], ["CPU models", hardware?.models.join(", ")],
+                    ["QEMU", hardware && (hardware.qemu ? `${hardware.qemu}, ${hardware.kvm ? "with" : "without"} KVM` : "not installed")],
+                ] }), _jsx(Card, { title: "Storage", of: [
+                    ["Owns", count(host.owned_segments, "segment")], ["Copies", host.copies],
+                    ["Data directory", files && encryption(files.data_directory)], ["Swap space", files && (files.swap == null ? "none" : encryption(files.swap))],
+                ] }), _jsx(Card, { title: "Network", of: [
+                    ["Host ID", host.id], ["API and console", detail?.api], ["iSCSI", detail?.iscsi], ["NBD", detail?.nbd], ["Client sessions", detail?.sessions.length],
+                ] })] }));
+}
 export function HostPage({ id }) {
     const host = all("host").find((host) => String(host.id) === id || host.name === id);
-    const detail = useAnswer(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`);
-    const live = useCurrent(`/hosts/${encodeURIComponent(id)}`)?.live;
-    const [hardware, load] = [detail.is?.hardware, live?.load ?? undefined];
-    const files = detail.is?.encryption;
-    const placement = [...all("host").map((host) => host.state), ...all("vm").map((vm) => vm.host)];
-    const loss = useAnswer(`/ha/what-if/${encodeURIComponent(id)}`, placement);
+    const detail = useAnswer(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`).is;
     if (!host)
         return _jsx(NotFound, { what: "host", name: id, list: "/hosts" });
-    const disks = all("disk").filter((disk) => disk.host === host.id);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: host.name }), hostState(host), _jsx(Buttons, { of: "host", it: host })] }), _jsx(Facts, { of: [
-                    ["CPU", hardware && _jsxs(_Fragment, { children: [_jsx(LoadBar, { percent: load?.cpu_percent, label: "CPU in use" }), " ", _jsxs("small", { children: ["of ", count(hardware.cpus, "CPU")] })] })],
-                    ["Memory", hardware && _jsxs(_Fragment, { children: [_jsx(LoadBar, { percent: load && (100 * load.memory_used) / hardware.memory, label: "memory in use" }), " ", _jsxs("small", { children: ["of ", bytes(hardware.memory)] })] })],
-                    ["Given to VMs", bytes(memory(host))], ["Processor", hardware?.processor], ["CPU models", hardware?.models.join(", ")],
-                    ["Version", live ? `Holdfast ${live.version}` : _jsx(Unknown, {})], ["Kernel", live?.kernel],
-                    ["QEMU", hardware && (hardware.qemu ? `${hardware.qemu}, ${hardware.kvm ? "with" : "without"} KVM` : "not installed")],
-                    ["Host ID", host.id], ["Address", host.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
-                    ["Owns", `${host.owned_segments} segments`], ["Copies", host.copies], ["iSCSI and NBD sessions", detail.is?.sessions.length],
-                    ["Votes", host.voter ? "yes" : "no"], ["Failure domain", host.failure_domain], ["Fault", host.fault],
-                    ["Data directory", files && encryption(files.data_directory)], ["Swap space", files && (files.swap == null ? "none" : encryption(files.swap))],
-                    ["If it fails", host.state === "up" && loss.is && failover(loss.is)],
-                ] }), _jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === host.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: disks, id: (disk) => disk.id, empty: "No disks.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [
-                        { title: "Path", by: (disk) => disk.path },
-                        { title: "State", by: diskState, show: (disk) => _jsx(State, { of: diskState(disk) }) },
-                        { title: "Used", by: (disk) => disk.free, show: (disk) => _jsx(UsageBar, { free: disk.free, size: disk.size }) },
-                        { title: "Free", by: (disk) => disk.free, show: (disk) => bytes(disk.free), right: true, wide: true },
-                        { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
-                        { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
-                        { title: "Journal", by: (disk) => disk.journal?.fill_percent ?? -1, show: ({ journal }) => journal && _jsxs("span", { title: `The share that copies and snapshots fill. The journal has ${bytes(journal.size)}.`, children: [journal.fill_percent, " %"] }), right: true, wide: true },
-                        { title: "Encrypted", by: ({ encrypted }) => (encrypted == null ? "" : encrypted ? "yes" : "no"), wide: true },
-                        { title: "Drive", by: drive, wide: true },
-                        { title: "Pool", by: (disk) => disk.pool, wide: true },
-                        { title: "ID", by: (disk) => disk.id, show: (disk) => _jsx("code", { children: disk.id.slice(0, 8) }), wide: true },
-                    ] }) }), _jsx(Section, { title: "Guard", children: _jsx(Guard, { of: host }) }), _jsx(Section, { title: "VMs", children: _jsx(HostedVms, { host: host.id }) }), _jsx(Charts, { of: `host:${host.id}` }), _jsx(History, { type: "host", id: String(host.id), again: host.state })] }));
+    const notices = (_jsxs(_Fragment, { children: [host.fault && _jsxs(Notice, { tone: "critical", children: [_jsx("b", { children: "Fault" }), " ", _jsx(Text, { of: host.fault })] }), host.quarantine_reason && _jsxs(Notice, { children: ["The host is the last choice for VMs, because ", host.quarantine_reason, "."] }), !!host.guard?.total && _jsxs(Notice, { children: ["The guard has ", _jsx("a", { href: `/hosts/${host.id}?tab=guard`, children: count(host.guard.total, "open finding") }), "."] })] }));
+    return (_jsx(ObjectPage, { type: "host", it: host, name: host.name, state: hostState(host), notices: notices, alarmsOf: [`/hosts/${host.id}`], tabs: {
+            summary: _jsx(SummaryTab, { host: host, detail: detail }),
+            vms: _jsx(HostedVms, { host: host.id }),
+            hardware: _jsx(HardwareTab, { host: host, detail: detail }),
+            guard: _jsx(Section, { title: "Guard", children: _jsx(Guard, { of: host }) }),
+            events: _jsx(History, { type: "host", id: String(host.id), again: host.state }),
+        } }));
 }

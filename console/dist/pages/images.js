@@ -1,11 +1,12 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 // The list of images, and the page of an image with the VMs that use it.
-import { ActionMenu, Buttons, Creations } from "../actions.js";
+import { ActionMenu, Creations } from "../actions.js";
 import { bytes } from "../format.js";
-import { Age, Facts, NotFound, State } from "../parts.js";
+import { Age, NotFound, State } from "../parts.js";
 import { all, one } from "../store.js";
 import { Table } from "../table.js";
 import { settingFacts } from "../vm-settings.js";
+import { Card, ObjectPage } from "./object.js";
 import { UsedBy } from "./vm-list.js";
 const kind = (image) => (image.template ? "template" : image.kind === "iso" ? "ISO" : "disk");
 const state = (image) => (image.task ? _jsx(State, { of: "creating" }) : _jsx(State, { of: "ready", tone: "ok" }));
@@ -19,16 +20,17 @@ export const Images = () => (_jsx(Table, { title: "Images", rows: all("image"), 
         { title: "Verified", by: (image) => (image.checksum && !image.task ? "yes" : "no"), wide: true },
         { title: "Created", by: (image) => image.created_ms, show: (image) => _jsx(Age, { at: image.created_ms }), right: true, wide: true },
     ] }));
+const SummaryTab = ({ image }) => (_jsxs(_Fragment, { children: [_jsxs("div", { class: "cards", children: [_jsx(Card, { title: "Image", of: [["Kind", kind(image)], ["Size", bytes(image.size)], ["Volume", _jsx("a", { href: `/volumes/${image.volume}`, children: image.volume })]] }), _jsx(Card, { title: "Origin", of: [
+                        ["Source", image.source], ["Checksum", image.checksum ? _jsxs("span", { title: image.checksum, children: [image.checksum.slice(0, 17), "\u2026"] }) : "not verified"],
+                        ["Created", _jsx(Age, { at: image.created_ms })],
+                    ] })] }), (image.kind === "iso" || image.inserted_in.length > 0) && _jsx(UsedBy, { title: "VMs that have it in a CD-ROM drive", names: image.inserted_in }), (image.kind === "disk" || image.vms.length > 0) && _jsx(UsedBy, { title: "VMs created from it", names: image.vms })] }));
+const HardwareTab = ({ of }) => (_jsxs("div", { class: "cards settings", children: [_jsx(Card, { title: "Devices", of: [
+                ["Disks", of.disks.map((disk) => `${bytes(disk.size)} (${disk.bus})`).join(", ")],
+                ["Networks", of.interfaces.map((it) => `${it.network} (${it.model})`).join(", ")],
+            ] }), _jsx(Card, { title: "Settings", of: settingFacts(of) })] }));
 export function ImagePage({ name }) {
     const image = one("image", name);
     if (!image)
         return _jsx(NotFound, { what: "image", name: name, list: "/images" });
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: name }), state(image), _jsx(Buttons, { of: "image", it: image })] }), _jsx(Facts, { of: [
-                    ["Kind", kind(image)], ["Size", bytes(image.size)], ["Volume", _jsx("a", { href: `/volumes/${image.volume}`, children: image.volume })],
-                    ["Created", _jsx(Age, { at: image.created_ms })], ["Source", image.source], ["Checksum", image.checksum ? _jsxs("span", { title: image.checksum, children: [image.checksum.slice(0, 17), "\u2026"] }) : "not verified"],
-                ] }), image.template && (_jsx(Facts, { of: [
-                    ["Disks", image.template.disks.map((disk) => `${bytes(disk.size)} (${disk.bus})`).join(", ")],
-                    ["Networks", image.template.interfaces.map((it) => `${it.network} (${it.model})`).join(", ")],
-                    ...settingFacts(image.template),
-                ] })), (image.kind === "iso" || image.inserted_in.length > 0) && _jsx(UsedBy, { title: "VMs that have it in a CD-ROM drive", names: image.inserted_in }), (image.kind === "disk" || image.vms.length > 0) && _jsx(UsedBy, { title: "VMs created from it", names: image.vms })] }));
+    return (_jsx(ObjectPage, { type: "image", it: image, name: name, state: state(image), tabs: { summary: _jsx(SummaryTab, { image: image }), hardware: image.template && _jsx(HardwareTab, { of: image.template }) } }));
 }

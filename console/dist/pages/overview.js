@@ -1,5 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-// The start page: overall health, then alarms, then load and protection, then the inventory.
+import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
 import { ActionMenu, Creations } from "../actions.js";
 import { AlarmList } from "../alarm.js";
 import { alarms, isMuted, isShutDown, urgentAlarms } from "../alarms.js";
@@ -12,12 +11,32 @@ import { Icon } from "../icons.js";
 import { lazy } from "../lazy.js";
 import { useCurrent } from "../load.js";
 import { Age, Section, State, Text, UsageBar } from "../parts.js";
-import { all, cluster, lastMessageAt, link } from "../store.js";
+import { all, cluster, hostName, lastMessageAt, link, may } from "../store.js";
 import { Figures, Restarted } from "../summary.js";
 import { Table } from "../table.js";
 const shutdownView = lazy(() => import("../shutdown.js"));
+const setupView = lazy(() => import("./setup.js"));
+/** Share of its CPU or memory from which a host counts as saturated. The bars of the load turn red there. */
+const SATURATED_PERCENT = 90;
+const isSaturated = ({ live, memory }) => !!live?.load && Math.max(live.load.cpu_percent, memory && (100 * live.load.memory_used) / memory) >= SATURATED_PERCENT;
+/** Returns a link for each fact that raises no urgent alarm, and yet contradicts "All is well". */
+function concerns({ hosts, backups, ha }) {
+    const saturated = hosts.filter(isSaturated);
+    const lacking = backups.filter(({ state }) => ["failed", "overdue", "unscheduled"].includes(state));
+    const unprotected = lacking.reduce((sum, { vms }) => sum + vms, 0);
+    const found = [];
+    if (saturated.length === 1)
+        found.push(_jsxs("a", { href: `/hosts/${saturated[0].host}`, children: [hostName(saturated[0].host), " is saturated"] }));
+    if (saturated.length > 1)
+        found.push(_jsxs("a", { href: "/hosts", children: [saturated.length, " hosts are saturated"] }));
+    if (unprotected)
+        found.push(_jsxs("a", { href: "/backups?tab=status", children: [count(unprotected, "VM lacks", "VMs lack"), " regular backups"] }));
+    if (ha.disarmed_until_ms)
+        found.push(_jsx("a", { href: "/hosts", children: "failover is disarmed" }));
+    return found;
+}
 /** Summarises the cluster's health in one line. The health is unknown while the connection is lost. */
-function verdict() {
+function verdict(summary) {
     const { health = "healthy" } = cluster.value ?? {};
     if (link.value !== "live")
         return ["unknown", "Status unknown", `No updates for ${span(now.value - lastMessageAt.value)}`];
@@ -30,7 +49,14 @@ function verdict() {
     if (urgentAlarms.value.length)
         return ["warning", `${count(urgentAlarms.value.length, "alarm needs", "alarms need")} attention within days`, served];
     const muted = alarms.value.filter(isMuted).length;
-    return ["ok", health === "healthy" ? "All is well" : "No urgent alarms", muted ? `${served}; ${muted} muted` : served];
+    const details = muted ? `${served}; ${muted} muted` : served;
+    const found = summary ? concerns(summary) : [];
+    const separator = (at) => (at === 0 ? "" : at === found.length - 1 ? " and " : ", ");
+    if (found.length)
+        return ["info", _jsxs(_Fragment, { children: ["No urgent alarms, but ", found.map((concern, at) => _jsxs(_Fragment, { children: [separator(at), concern] }))] }), details];
+    if (!summary?.total)
+        return ["unknown", "No urgent alarms", details];
+    return ["ok", health === "healthy" ? "All is well" : "No urgent alarms", details];
 }
 function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting }) {
     if (left)
@@ -43,7 +69,8 @@ function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting })
 }
 export function Overview() {
     const rebuild = link.value === "live" && cluster.value?.rebuild;
-    const [shape, headline, served] = verdict();
+    const summary = useCurrent("/summary");
+    const [shape, headline, served] = verdict(summary);
     const [hosts, vms, volumes] = [all("host"), all("vm"), all("volume")];
     const share = (part, of, noun) => (part === of ? "" : `${part} of `) + count(of, noun);
     const running = vms.filter((vm) => vm.state === "running").length;
@@ -51,10 +78,11 @@ export function Overview() {
     // The watch stream does not contain the forecasts.
     const forecasts = useList("/pools", minute.value).is;
     const fullAt = (pool) => forecasts?.find(({ name }) => name === pool.name)?.full_ms ?? 0;
-    const summary = useCurrent("/summary");
+    // An emergency goes before the setup.
+    const Setup = may("admin") && shape !== "critical" && setupView.value?.Setup;
     const ShutdownProgress = isShutDown() && shutdownView.value?.ShutdownProgress;
     const tasks = all("task").sort((a, b) => b.id - a.id).slice(0, 6);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(hosts.filter((host) => host.state === "up").length, hosts.length, "host"), " up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted, "VM"), " running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume"), " healthy"] })] }), rebuild && _jsxs("p", { children: ["Rebuild of ", count(rebuild.copies, "copy", "copies"), ", up to ", bytes(rebuild.bytes), ": ", outlook(rebuild)] })] })] }), ShutdownProgress && _jsx(ShutdownProgress, {}), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), _jsx(Figures, { of: summary }), _jsx(Restarted, { of: summary?.restarts }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: hosts, id: (host) => host.id, empty: "", sort: "host", columns: hostColumns(summary) }) }), _jsx(Charts, {}), _jsx(Section, { title: "Space", tools: _jsx(Creations, { of: "pool" }), children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", texts: true, act: (pool) => _jsx(ActionMenu, { of: "pool", it: pool, name: pool.name }), columns: [
+    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(hosts.filter((host) => host.state === "up").length, hosts.length, "host"), " up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted, "VM"), " running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume"), " healthy"] })] }), rebuild && _jsxs("p", { children: ["Rebuild of ", count(rebuild.copies, "copy", "copies"), ", up to ", bytes(rebuild.bytes), ": ", outlook(rebuild)] })] })] }), ShutdownProgress && _jsx(ShutdownProgress, {}), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), Setup && _jsx(Setup, {}), _jsx(Figures, { of: summary }), _jsx(Restarted, { of: summary?.restarts }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: hosts, id: (host) => host.id, empty: "", sort: "host", columns: hostColumns(summary) }) }), _jsx(Charts, {}), _jsx(Section, { title: "Space", tools: _jsx(Creations, { of: "pool" }), children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", texts: true, act: (pool) => _jsx(ActionMenu, { of: "pool", it: pool, name: pool.name }), columns: [
                         { title: "Pool", by: (pool) => pool.name },
                         { title: "Usage", by: (pool) => pool.free, show: (pool) => _jsx(UsageBar, { free: pool.free, size: pool.size }) },
                         { title: "Used", by: (pool) => pool.used ?? 0, show: (pool) => bytes(pool.used ?? 0), right: true, wide: true },

@@ -37,8 +37,8 @@ const editTarget = (target) => openDialog({
         { name: "min_severity", label: "Minimum severity", kind: "choice", value: target.min_severity, options: ["info", "warning", "critical"] },
     ],
     verb: "Save",
-    act: async (values) => {
-        const saved = await callApi("PATCH", path(target), values, target);
+    request: (values) => ["PATCH", path(target), values, target],
+    done: (saved) => {
         const removed = target.recipients?.filter((address) => !saved.recipients?.includes(address)).join(", ");
         return `Target ${target.name} is saved${removed ? `, and no longer sends to ${removed}` : ""}`;
     },

@@ -1,8 +1,10 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 // The list of VMs, with their load and their backups.
 import { useMemo } from "preact/hooks";
 import { ActionMenu, Creations, SelectedVms } from "../actions.js";
+import { BatchButtons, BatchProgress } from "../actions/vm-batch.js";
 import { bytes, now, roughSpan, time } from "../format.js";
+import { Icon } from "../icons.js";
 import { BACKUP_TONES, Unknown, useCurrent } from "../load.js";
 import { Section, State, Text, HostLink } from "../parts.js";
 import { param } from "../place.js";
@@ -10,6 +12,11 @@ import { all, hostName, one, may } from "../store.js";
 import { Table } from "../table.js";
 const addresses = (vm) => vm.interfaces.flatMap((one) => one.addresses);
 const tags = (vm) => vm.tags ?? [];
+/** Returns true if some of the VM's settings take effect only at its next start. */
+const hasPendingChanges = (vm) => !!(vm.pending_config || vm.upgrade_hardware || vm.disks.some((disk) => disk.pending_bus) || vm.interfaces.some((one) => one.pending_model));
+const PENDING = "Changes take effect at the next start";
+/** Shows a VM's name. A narrow screen has no column for pending changes, so their mark stands here. */
+const Name = ({ of: vm }) => (_jsxs(_Fragment, { children: [hasPendingChanges(vm) && _jsxs("span", { class: "narrow info", role: "img", "aria-label": PENDING, children: [_jsx(Icon, { of: "info" }), " "] }), _jsx("a", { href: `/vms/${vm.name}`, title: vm.note || vm.name, children: vm.name })] }));
 /** Returns a MAC address as Linux, Windows and switches write it. */
 function spellings(mac) {
     const digits = mac.replaceAll(":", "");
@@ -30,10 +37,14 @@ function useColumns() {
     const seeksMac = /\b[\da-f]{2}:[\da-f]{2}|([\da-f][-.]?){6}/i.test(param("q"));
     return [
         {
-            title: "VM", by: (vm) => vm.name, show: (vm) => _jsx("a", { href: `/vms/${vm.name}`, title: vm.note || vm.name, children: vm.name }), short: true,
+            title: "VM", by: (vm) => vm.name, show: (vm) => _jsx(Name, { of: vm }), short: true,
             keywords: (vm) => [vm.note ?? "", vm.image ?? "", vm.windows ? "windows" : "", ...vm.interfaces.flatMap((one) => [one.network, ...(seeksMac ? spellings(one.mac) : [])])],
         },
         { title: "State", by: (vm) => vm.state, show: (vm) => _jsx(State, { of: vm.state, children: vm.migration_target ? `migrating to ${hostName(vm.migration_target)}` : undefined }), pick: true, short: true },
+        {
+            title: "Changes", by: (vm) => (hasPendingChanges(vm) ? -1 : 0), keywords: (vm) => (hasPendingChanges(vm) ? ["changes:pending"] : []), wide: true, rare: true,
+            show: (vm) => hasPendingChanges(vm) && _jsx("a", { href: "/vms?q=changes:pending", title: PENDING, children: _jsx(State, { of: "pending", tone: "info" }) }),
+        },
         { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && _jsx(HostLink, { id: vm.host }), short: true },
         { title: "CPU", by: (vm) => load(vm)?.cpu_percent ?? -1, show: (vm) => use(vm, load(vm) && `${load(vm).cpu_percent} %`, vm.cpus), right: true, wide: true },
         { title: "Memory", by: (vm) => load(vm)?.memory_used ?? -1, show: (vm) => use(vm, load(vm) && bytes(load(vm).memory_used), bytes(vm.memory)), right: true, wide: true },
@@ -54,7 +65,16 @@ function useColumns() {
     ];
 }
 const menu = (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name });
-export const Machines = () => (_jsx(Table, { title: "VMs", rows: all("vm"), id: (vm) => vm.name, identity: (vm) => vm.id, sort: "vm", columns: useColumns(), tools: _jsx(Creations, { of: "vm" }), selected: (vms) => _jsx(SelectedVms, { them: vms }), act: menu, empty: may("viewer") ? "No VMs yet." : "No VM has a tag on which you have a role." }));
+function groupings() {
+    const domains = (vm) => [one("host", vm.host ?? "")?.failure_domain ?? []].flat();
+    const hasDomains = all("host").some((host) => host.failure_domain);
+    return [
+        { title: "tag", of: tags, rest: "No tag" },
+        { title: "host", of: (vm) => (vm.host == null ? [] : [hostName(vm.host)]), rest: "On no host" },
+        ...(hasDomains ? [{ title: "failure domain", of: domains, rest: "In no failure domain" }] : []),
+    ];
+}
+export const Machines = () => (_jsx(Table, { title: "VMs", rows: all("vm"), id: (vm) => vm.name, identity: (vm) => vm.id, sort: "vm", columns: useColumns(), tools: _jsx(Creations, { of: "vm" }), groupings: groupings(), selected: (vms) => _jsxs(_Fragment, { children: [_jsx(SelectedVms, { them: vms }), _jsx(BatchButtons, { them: vms })] }), footer: _jsx(BatchProgress, {}), act: menu, empty: may("viewer") ? "No VMs yet." : "No VM has a tag on which you have a role." }));
 export const HostedVms = ({ host }) => (_jsx(Table, { rows: all("vm").filter((vm) => vm.host === host), id: (vm) => vm.name, empty: "No VMs run on this host.", sort: "vm", columns: useColumns().filter((column) => column.title !== "Host"), act: menu }));
 /** Lists the VMs that use an image or a network. */
 export const UsedBy = ({ title, names }) => (_jsx(Section, { title: title, children: _jsx(Table, { rows: names.flatMap((name) => one("vm", name) ?? []), id: (vm) => vm.name, empty: "There are none.", sort: "vm", columns: useColumns(), act: menu }) }));

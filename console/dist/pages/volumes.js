@@ -6,10 +6,11 @@ import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
 import { History } from "../history.js";
-import { Age, Facts, NotFound, Section, State } from "../parts.js";
+import { Age, NotFound, Section, State } from "../parts.js";
 import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
 import { all, cluster, hostName, one, may } from "../store.js";
 import { Table } from "../table.js";
+import { Card, Notice, ObjectPage } from "./object.js";
 /** Maps each volume to its VM or image, so that a list needs only one pass. */
 function owners() {
     const of = new Map(all("image").map((image) => [image.volume, `image ${image.name}`]));
@@ -37,23 +38,28 @@ export function Volumes() {
         ] }));
 }
 const Copy = ({ of: { host, state, resync } }) => (_jsxs(State, { of: state, children: [hostName(host), state !== "in-sync" && ` ${state}`, resync && resync.total_bytes > 0 && ` ${Math.floor((100 * resync.done_bytes) / resync.total_bytes)} %`] }));
-/** The sections that need a role in the whole cluster. */
-function Details({ volume }) {
-    const { name } = volume;
+/** Fetches the details of a volume. They need a role in the whole cluster. */
+function useDetail(volume) {
     // Reload the segments when the cluster map changes, and poll while a copy resyncs.
     const again = `${volume.revision} ${volume.health} ${volume.reservations_version} ${JSON.stringify(cluster.value?.segments)}`;
-    const detail = useAnswer(`/volumes/${encodeURIComponent(name)}`, again);
-    const { segments = [], sessions = [], urls = [], reservations } = detail.is ?? {};
+    return useAnswer(`/volumes/${encodeURIComponent(volume.name)}`, again).is ?? {};
+}
+function CopiesTab({ volume }) {
+    const { segments = [] } = useDetail(volume);
+    return (_jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Loading\u2026", columns: [
+                { title: "Segment", by: (segment) => segment.index },
+                { title: "Owner", by: (segment) => hostName(segment.owner) },
+                { title: "Copies", by: () => "", show: (segment) => _jsx("span", { class: "copies", children: segment.copies.map((copy) => _jsx(Copy, { of: copy }, copy.disk)) }), grow: true },
+                { title: "Epoch", by: (segment) => segment.granted_epoch, show: (segment) => (segment.active_epoch === segment.granted_epoch ? segment.granted_epoch : `${segment.active_epoch} → ${segment.granted_epoch}`), right: true, wide: true },
+            ] }) }));
+}
+function ClientsTab({ volume }) {
+    const { sessions = [], urls = [], reservations } = useDetail(volume);
     return (_jsxs(_Fragment, { children: [reservations && (_jsxs(Section, { title: "SCSI reservations", tools: _jsx(Buttons, { of: "volume", it: volume, part: "reservations" }), children: [_jsx("p", { children: reservations.kind ? `Type: ${reservations.kind}` : "Nobody holds a reservation, so every client may write." }), _jsx(Table, { rows: reservations.initiators, id: (it) => it.port, empty: "No keys are registered.", texts: true, columns: [
                             { title: "Key", by: (it) => it.key ?? "" },
                             { title: "Holder", by: (it) => (it.is_holder ? "yes" : "no") },
                             { title: "Initiator port", by: (it) => it.port, grow: true },
-                        ] })] })), _jsx(Snapshots, { of: { type: "volume", name, id: volume.id }, volumes: [name], tools: _jsx(Buttons, { of: "volume", it: volume, part: "snapshots" }) }), _jsx(BackupSummary, { of: { type: "volume", name, id: volume.id }, tools: _jsx(Buttons, { of: "volume", it: volume, part: "backups" }) }), _jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Loading\u2026", columns: [
-                        { title: "Segment", by: (segment) => segment.index },
-                        { title: "Owner", by: (segment) => hostName(segment.owner) },
-                        { title: "Copies", by: () => "", show: (segment) => _jsx("span", { class: "copies", children: segment.copies.map((copy) => _jsx(Copy, { of: copy }, copy.disk)) }), grow: true },
-                        { title: "Epoch", by: (segment) => segment.granted_epoch, show: (segment) => (segment.active_epoch === segment.granted_epoch ? segment.granted_epoch : `${segment.active_epoch} → ${segment.granted_epoch}`), right: true, wide: true },
-                    ] }) }), _jsx(Section, { title: "Initiators", children: _jsx(Table, { rows: sessions, id: (session) => `${session.host} ${session.initiator}`, empty: "No initiators are connected.", columns: [
+                        ] })] })), _jsx(Section, { title: "Initiators", children: _jsx(Table, { rows: sessions, id: (session) => `${session.host} ${session.initiator}`, empty: "No initiators are connected.", columns: [
                         { title: "Protocol", by: (session) => session.protocol },
                         { title: "Host", by: (session) => hostName(session.host) },
                         { title: "Initiator", by: (session) => session.initiator || "a client" },
@@ -63,16 +69,26 @@ function Details({ volume }) {
                         { title: "iSCSI", by: (url) => url.iscsi, show: (url) => _jsx("code", { children: url.iscsi }), wide: true },
                     ] }) })] }));
 }
+function SummaryTab({ volume }) {
+    const owner = ownerOf(volume);
+    return (_jsxs(_Fragment, { children: [_jsxs("div", { class: "cards", children: [_jsx(Card, { title: "Storage", of: [["Size", bytes(volume.size)], ["Pool", volume.pool], ["Copies", volume.copies], ["Snapshots", volume.snapshots]] }), _jsx(Card, { title: "Use", of: [
+                            ["Used by", !owner ? "no VM" : one("vm", owner) ? _jsx("a", { href: `/vms/${owner}`, children: owner }) : `image ${owner}`],
+                            ["Clone of", volume.origin && _jsx(Origin, { of: volume.origin })],
+                            ["Created", _jsx(Age, { at: volume.created_ms })],
+                        ] })] }), _jsx(Charts, { of: `volume:${volume.name}` })] }));
+}
 export function Volume({ name }) {
     const volume = one("volume", name);
     if (!volume)
         return _jsx(NotFound, { what: "volume", name: name, list: "/volumes" });
-    const owner = ownerOf(volume);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: volume.name }), _jsx(State, { of: volume.health }), _jsx(RollbackMark, { of: volume.rollback }), _jsx(Buttons, { of: "volume", it: volume })] }), _jsx(Facts, { of: [
-                    ["Size", bytes(volume.size)], ["Copies", volume.copies], ["Pool", volume.pool],
-                    ["Used by", owner && (one("vm", owner) ? _jsx("a", { href: `/vms/${owner}`, children: owner }) : `image ${owner}`)],
-                    ["Clone of", volume.origin && _jsx(Origin, { of: volume.origin })],
-                    ["Losses", !!volume.lost_segments && _jsxs(_Fragment, { children: ["Blocks were given up in a salvage. ", _jsxs("code", { children: ["holdfast volume losses ", volume.name] }), " lists those that are still unreadable."] })],
-                    ["Created", _jsx(Age, { at: volume.created_ms })],
-                ] }), may("viewer") && _jsx(Details, { volume: volume }), _jsx(Charts, { of: `volume:${volume.name}` }), _jsx(History, { type: "volume", id: volume.name, again: [volume.health, volume.reservations_version] })] }));
+    const named = { type: "volume", name, id: volume.id };
+    const losses = !!volume.lost_segments && _jsxs(Notice, { children: ["Blocks were given up in a salvage. ", _jsxs("code", { children: ["holdfast volume losses ", name] }), " lists those that are still unreadable."] });
+    return (_jsx(ObjectPage, { type: "volume", it: volume, name: name, state: _jsxs(_Fragment, { children: [_jsx(State, { of: volume.health }), _jsx(RollbackMark, { of: volume.rollback })] }), notices: losses, tabs: {
+            summary: _jsx(SummaryTab, { volume: volume }),
+            snapshots: may("viewer") && _jsx(Snapshots, { of: named, volumes: [name], tools: _jsx(Buttons, { of: "volume", it: volume, part: "snapshots" }) }),
+            backups: may("viewer") && _jsx(BackupSummary, { of: named, tools: _jsx(Buttons, { of: "volume", it: volume, part: "backups" }) }),
+            copies: may("viewer") && _jsx(CopiesTab, { volume: volume }),
+            clients: may("viewer") && _jsx(ClientsTab, { volume: volume }),
+            events: _jsx(History, { type: "volume", id: name, again: [volume.health, volume.reservations_version] }),
+        } }));
 }

@@ -117,7 +117,7 @@ const ChangeDisk = ({ vm, it, path }: { vm: Vm; it: VmDisk; path: string }) =>
             ...(vm.disks[0]?.volume === it.volume ? [] : [{ name: "boot_first", label: "Boot from this disk before the other disks", kind: "check" } as const]),
           ],
           verb: "Change",
-          act: async (values) => void (await callApi("PATCH", `${objectPath("vms", vm)}/${path}`, values, vm)),
+          request: (values) => ["PATCH", `${objectPath("vms", vm)}/${path}`, values, vm],
         })
       }>
       <Icon of="settings" />

@@ -1,0 +1,75 @@
+import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
+// The steps that remain until a new cluster is ready for use. Only admins see them, on the overview.
+import { useState } from "preact/hooks";
+import { Button, creations, startAction } from "../actions.js";
+import { useAnswer } from "../answer.js";
+import { openDialog } from "../dialog.js";
+import { Section, State } from "../parts.js";
+import { all, cluster } from "../store.js";
+/** Returns true if a list has an item. */
+function useHasItems(path) {
+    const list = useAnswer(`${path}?limit=1`).is;
+    return list && list.total > 0;
+}
+function testStep() {
+    const step = { title: "The cluster test", page: "/hosts" };
+    const tasks = all("task").sort((a, b) => b.id - a.id);
+    const test = tasks.find((task) => task.result?.rows);
+    if (test?.state === "running")
+        return { ...step, isDone: false, why: "The test is running." };
+    const hasPassed = test?.state === "done" && test.result.rows.every((row) => row.verdict !== "failed");
+    if (test)
+        return { ...step, isDone: hasPassed, why: "The last test has not passed." };
+    // A cluster that has forgotten its first tasks is not new, and may have forgotten its test too.
+    const isDone = (tasks.at(-1)?.id ?? 1) > 1;
+    return all("image").some((image) => !image.task)
+        ? { ...step, isDone, why: "It checks disks, links and migration.", action: { label: "Test the cluster…", type: "cluster-test" } }
+        : { ...step, isDone, why: "It needs an image for its temporary VM.", action: { label: "Add image…", type: "image" } };
+}
+function useSteps() {
+    const hasUser = useHasItems("/users");
+    const hasProvider = useHasItems("/login-providers");
+    return [
+        {
+            title: "A user", isDone: hasUser || hasProvider, why: "Each login needs a link so far.",
+            action: { label: "Add user…", type: "user" }, page: "/settings?tab=users",
+        },
+        {
+            title: "Notifications", isDone: useHasItems("/alarm-targets"), why: "Nobody is told of an alarm yet.",
+            action: { label: "Add notifications…", type: "target" }, page: "/settings",
+        },
+        {
+            title: "A backup target", isDone: useHasItems("/backup-targets"), why: "All data exists only in this cluster.",
+            action: { label: "Add backup target…", type: "backup-target" }, page: "/backups?tab=targets",
+        },
+        testStep(),
+    ];
+}
+/** Starts the creation of this type. If there are several kinds, the user chooses one first. */
+function begin({ label, type }) {
+    const kinds = creations()?.filter((creation) => creation.type === type) ?? [];
+    if (kinds.length === 1)
+        return startAction(kinds[0], undefined);
+    const options = kinds.map((kind, at) => [String(at), kind.label.replace("…", "")]);
+    openDialog({
+        title: `${label.replace("…", "")}: which kind?`, verb: "Next",
+        fields: [{ name: "kind", label: "Kind", kind: "one", options, value: "0" }],
+        act: async ({ kind }) => startAction(kinds[Number(kind)], undefined),
+    });
+}
+function Steps({ hide }) {
+    const steps = useSteps();
+    const isKnown = creations() && steps.every((step) => step.isDone !== undefined);
+    if (!isKnown || steps.every((step) => step.isDone))
+        return null;
+    return (_jsx(Section, { title: "Finish the setup", tools: _jsx("button", { class: "bare", title: "Hide these steps in this browser", onClick: hide, children: "Hide" }), children: _jsx("ol", { class: "steps", children: steps.map(({ title, isDone, why, action, page }) => (_jsxs("li", { children: [_jsx("a", { href: page, children: _jsx(State, { of: title, tone: isDone ? "ok" : "off", children: title }) }), _jsx("small", { children: isDone ? "Done." : why }), !isDone && (action ? _jsx(Button, { label: action.label, run: () => begin(action) }) : _jsx("a", { class: "button", href: page, children: "Show the results" }))] }, title))) }) }));
+}
+export function Setup() {
+    const key = `setup-hidden-${cluster.value?.cluster}`;
+    const [isHidden, setHidden] = useState(() => localStorage.getItem(key) !== null);
+    const hide = () => {
+        localStorage.setItem(key, "yes");
+        setHidden(true);
+    };
+    return isHidden ? null : _jsx(Steps, { hide: hide });
+}
