@@ -141,11 +141,11 @@ const ChangeInterface = ({ vm, it }: { vm: Vm; it: VmInterface }) =>
             { name: "down", label: "Take the link down, as if the cable were pulled", kind: "check", value: it.down },
           ],
           verb: "Change",
-          act: async ({ network, model, rate: text, allow, down }) => {
+          request: ({ network, model, rate: text, allow, down }) => {
             const rate = Math.round(Number(text ?? 0) * 1e6);
             if (!Number.isSafeInteger(rate) || rate < 0) throw new Refused(0, "Rate limit: enter a number, like 100", "", "rate");
             const deny = ALLOWANCES.map(([name]) => name).filter((name) => !(allow as Allowance[]).includes(name));
-            await callApi("PATCH", `${objectPath("vms", vm)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, model, rate, allow, deny, down }, vm);
+            return ["PATCH", `${objectPath("vms", vm)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, model, rate, allow, deny, down }, vm];
           },
         })
       }>
