@@ -1,5 +1,5 @@
-// Generates src/types.d.ts from docs/openapi.json, so that the compiler checks our use of the API.
-// It also generates src/rules.ts, with the server's defaults, the dangers of its routes, and the routes that a role on a tag may use.
+// Generates src/shared/types.d.ts from docs/openapi.json, so that the compiler checks our use of the API.
+// It also generates src/shared/rules.ts, with the server's defaults, the dangers of its routes, and the routes that a role on a tag may use.
 import { readFile, writeFile } from "node:fs/promises";
 
 const { components, paths, "x-defaults": defaults, "x-vm-settings": settings, "x-windows": windows } = JSON.parse(await readFile("../docs/openapi.json", "utf8"));
@@ -34,13 +34,13 @@ const types = Object.entries(components.schemas).map(([name, schema]) => {
   const about = schema.description ? `/** ${schema.description.replaceAll("\n", " ")} */\n` : "";
   return `${about}export type ${name} = ${type(schema)};\n`;
 });
-await writeFile("src/types.d.ts", `// Made by types.mjs of docs/openapi.json.\n\n${types.join("\n")}`);
+await writeFile("src/shared/types.d.ts", `// Made by types.mjs of docs/openapi.json.\n\n${types.join("\n")}`);
 
 const operations = Object.entries(paths).flatMap(([path, methods]) =>
   Object.entries(methods).map(([method, operation]) => [`"${method.toUpperCase()} ${path.replace("/v1", "")}"`, operation]));
 const byRoute = (key) => operations.filter(([, it]) => it[key]?.length).map(([route, it]) => `  ${route}: ${JSON.stringify(it[key])},\n`).join("");
 const tagRoutes = operations.filter(([, it]) => (it["x-scope"] ?? "cluster") !== "cluster").map(([route]) => `\n  | ${route}`);
-await writeFile("src/rules.ts", `// Made by types.mjs of docs/openapi.json.
+await writeFile("src/shared/rules.ts", `// Made by types.mjs of docs/openapi.json.
 import type { Danger } from "./danger.js";
 import type { VmSettings } from "./types.js";
 

@@ -1,13 +1,17 @@
 // Entry point: renders either a VM's window or the normal pages.
+import { effect } from "@preact/signals";
 import { render } from "preact";
-import { Frame } from "./frame.js";
-import { lazy } from "./lazy.js";
-import { Login } from "./login.js";
+import { Frame } from "./pages/frame.js";
 import { Overview } from "./pages/overview.js";
-import { place } from "./place.js";
-import { cluster, link, listen, may, me } from "./store.js";
+import { registry } from "./shared/action.js";
+import { lazy } from "./shared/lazy.js";
+import { Login } from "./shared/login.js";
+import { place } from "./shared/place.js";
+import { cluster, link, listen, may, me } from "./shared/store.js";
 
 const pages = lazy(() => import("./pages/index.js"));
+const actions = lazy(() => import("./actions/index.js"));
+effect(() => void (registry.value = actions.value));
 
 function Page() {
   if (place.value.path === "/" && may("viewer")) return <Overview />;

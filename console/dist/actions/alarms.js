@@ -1,9 +1,9 @@
 import { jsx as _jsx } from "preact/jsx-runtime";
-import { openDialog } from "../dialog.js";
-import { Text } from "../parts.js";
-import { go } from "../place.js";
-import { DEFAULTS } from "../rules.js";
-import { all, may } from "../store.js";
+import { openDialog } from "../shared/dialog.js";
+import { Text } from "../shared/parts.js";
+import { go } from "../shared/place.js";
+import { DEFAULTS } from "../shared/rules.js";
+import { all, may } from "../shared/store.js";
 import { withNumbers } from "./shared.js";
 const vmOf = ({ subject: { type, id } }) => type === "vm" ? id : type === "volume" ? all("vm").find((vm) => vm.disks.some((disk) => disk.volume === id))?.name : undefined;
 export const alarmActions = [

@@ -1,13 +1,13 @@
 import { jsx as _jsx } from "preact/jsx-runtime";
-import { callApi, dryRun } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { go, place } from "../place.js";
-import { mayOn } from "../rights.js";
-import { DEFAULTS } from "../rules.js";
-import { ShutdownPlan } from "../shutdown.js";
-import { all, may, me } from "../store.js";
-import { UpdatePlan } from "../update.js";
+import { callApi, dryRun } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { go, place } from "../shared/place.js";
+import { mayOn } from "../shared/rights.js";
+import { DEFAULTS } from "../shared/rules.js";
+import { all, may, me } from "../shared/store.js";
 import { withNumbers } from "./shared.js";
+import { ShutdownPlan } from "./shutdown.js";
+import { UpdatePlan } from "./update.js";
 function mayCancel({ actor, is_by_admin, is_scheduled, vm }) {
     if (!actor)
         return may(is_scheduled ? "admin" : "operator");

@@ -1,9 +1,9 @@
 import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
-import { dryRun } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { bytes } from "../format.js";
-import { Icon } from "../icons.js";
-import { cluster, hostName } from "../store.js";
+import { dryRun } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { bytes } from "../shared/format.js";
+import { Icon } from "../shared/icons.js";
+import { cluster, hostName } from "../shared/store.js";
 import { giveUp, poolField } from "./shared.js";
 const diskEvacuationPlan = ({ copies, evacuation, pool }) => (_jsxs(_Fragment, { children: [_jsxs("p", { children: ["Copies to move: ", copies, "."] }), !!evacuation?.unmovable_copies && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " No other disk can take ", evacuation.unmovable_copies, " of them. ", !!evacuation.unmovable_bytes && `They hold about ${bytes(evacuation.unmovable_bytes)}. `, evacuation.available_bytes ? `The roomiest suitable disk has ${bytes(evacuation.available_bytes)} available.` : "No suitable disk has space left.", " The copies stay until you free space or add a disk to pool ", pool, ", on this host or on a host without a copy of their segments."] })] }));
 export const diskActions = [

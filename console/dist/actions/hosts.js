@@ -1,10 +1,10 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-import { dryRun, objectPath } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { Icon } from "../icons.js";
-import { domainNames } from "../names.js";
-import { Text } from "../parts.js";
-import { hostName } from "../store.js";
+import { dryRun, objectPath } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { Icon } from "../shared/icons.js";
+import { domainNames } from "../shared/names.js";
+import { Text } from "../shared/parts.js";
+import { hostName } from "../shared/store.js";
 import { giveUp, leavePage } from "./shared.js";
 const hostPath = (host) => objectPath("hosts", host);
 /** Lists the VMs that maintenance evacuates, with their destinations. */

@@ -1,9 +1,9 @@
-import { objectPath } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { freedNote } from "../protection.js";
-import { cluster, hostName } from "../store.js";
-import { beginUpload } from "../upload.js";
+import { objectPath } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { cluster, hostName } from "../shared/store.js";
+import { freedNote } from "./protection.js";
 import { leavePage, poolField } from "./shared.js";
+import { beginUpload } from "./upload.js";
 const KINDS = [["iso", "ISO, for a CD-ROM drive"], ["disk", "disk"]];
 const commonFields = () => [
     { name: "checksum", label: "Checksum", hint: "optional, like sha256:…" }, ...poolField(),

@@ -1,15 +1,15 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The dialogs that begin an import: its source, and the login of an ESXi host. The page of its plan follows.
 import { signal } from "@preact/signals";
-import { callApi } from "../api.js";
-import { openDialog, warn } from "../dialog.js";
-import { exactBytes } from "../format.js";
-import { tagsField } from "../names.js";
-import { go } from "../place.js";
-import { cluster, hostName } from "../store.js";
-import { beginOvaUpload } from "../upload.js";
-import { busField, modelField } from "../vm-settings.js";
+import { callApi } from "../shared/api.js";
+import { openDialog, warn } from "../shared/dialog.js";
+import { exactBytes } from "../shared/format.js";
+import { tagsField } from "../shared/names.js";
+import { go } from "../shared/place.js";
+import { cluster, hostName } from "../shared/store.js";
 import { copies, poolField, withNumbers } from "./shared.js";
+import { beginOvaUpload } from "./upload.js";
+import { busField, modelField } from "./vm-settings.js";
 /** This tab's latest plan or import. Its request may hold a password, so it is stored nowhere, and ends with a reload. */
 export const draft = signal(undefined);
 /** Starts a dry run, and opens its page. `ticks` has the rows that the user has selected or deselected. */

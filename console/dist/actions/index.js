@@ -1,5 +1,3 @@
-import { policyCreation } from "../policies.js";
-import { targetCreations } from "../protection.js";
 import { alarmActions, alarmCreations } from "./alarms.js";
 import { taskActions, clusterCreations } from "./cluster.js";
 import { diskActions, diskCreations } from "./disks.js";
@@ -10,7 +8,9 @@ import { networkActions, networkCreations } from "./networks.js";
 import { vmCreations } from "./new-vm.js";
 import { peopleCreations } from "./people.js";
 import { placementCreations } from "./placement.js";
+import { policyCreation } from "./policies.js";
 import { poolActions, poolCreations } from "./pools.js";
+import { targetCreations } from "./protection.js";
 import { vmActions } from "./vms.js";
 import { volumeActions, volumeCreations } from "./volumes.js";
 export const actions = {

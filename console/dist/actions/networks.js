@@ -1,5 +1,5 @@
-import { objectPath } from "../api.js";
-import { openDialog } from "../dialog.js";
+import { objectPath } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
 import { leavePage } from "./shared.js";
 export const networkActions = [
     {

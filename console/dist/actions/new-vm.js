@@ -1,17 +1,17 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-import { Refused, dryRun } from "../api.js";
-import { openDialog, warn } from "../dialog.js";
-import { bytes, count, exactBytes } from "../format.js";
-import { Icon } from "../icons.js";
-import { tagsField } from "../names.js";
-import { Text } from "../parts.js";
-import { go } from "../place.js";
-import { WINDOWS } from "../rules.js";
-import { all, one } from "../store.js";
-import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
+import { Refused, dryRun } from "../shared/api.js";
+import { openDialog, warn } from "../shared/dialog.js";
+import { bytes, count, exactBytes } from "../shared/format.js";
+import { Icon } from "../shared/icons.js";
+import { tagsField } from "../shared/names.js";
+import { Text } from "../shared/parts.js";
+import { go } from "../shared/place.js";
+import { WINDOWS } from "../shared/rules.js";
+import { all, one } from "../shared/store.js";
 import { openUpload } from "./images.js";
 import { openImport } from "./import.js";
 import { copies, poolField, withNumbers } from "./shared.js";
+import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "./vm-settings.js";
 const WAYS = {
     template: "Start from a template", disk: "Start from an image", iso: "Install from an ISO",
     import: "Import from VMware, an OVA or libvirt", empty: "Begin with an empty disk",

@@ -1,11 +1,11 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-import { allPages, objectPath } from "../api.js";
-import { note, openDialog, showError } from "../dialog.js";
-import { count } from "../format.js";
-import { tagNames } from "../names.js";
-import { roleText } from "../rights.js";
-import { DEFAULTS } from "../rules.js";
-import { all, me } from "../store.js";
+import { allPages, objectPath } from "../shared/api.js";
+import { note, openDialog, showError } from "../shared/dialog.js";
+import { count } from "../shared/format.js";
+import { tagNames } from "../shared/names.js";
+import { roleText } from "../shared/rights.js";
+import { DEFAULTS } from "../shared/rules.js";
+import { all, me } from "../shared/store.js";
 export const newPassword = (label) => ({ name: "password", label, kind: "password", autocomplete: "new-password", required: true, hint: "at least 12 characters and hard to guess, such as four random words" });
 const roleFields = () => [
     { name: "role", label: "Role", kind: "one", value: DEFAULTS.role, options: [["viewer", "viewer: read only"], ["operator", "operator: also start, stop and use VMs"], ["admin", "admin: also change and delete"]] },

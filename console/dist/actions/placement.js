@@ -1,8 +1,8 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-import { Refused, callApi, dryRun, objectPath } from "../api.js";
-import { openDialog, warn } from "../dialog.js";
-import { domainNames, namesField, namesOf, tagsField } from "../names.js";
-import { all, hostName } from "../store.js";
+import { Refused, callApi, dryRun, objectPath } from "../shared/api.js";
+import { openDialog, warn } from "../shared/dialog.js";
+import { domainNames, namesField, namesOf, tagsField } from "../shared/names.js";
+import { all, hostName } from "../shared/store.js";
 const vmsField = (value) => namesField("vms", "VMs", namesOf("vm"), value);
 const hostsField = (value = []) => ({ name: "hosts", label: "Hosts", kind: "several", options: all("host").filter((host) => !host.tie_breaker).map((host) => host.name), value });
 const domainsField = (value) => ({ ...namesField("domains", "Failure domains", domainNames(), value), hint: "instead of hosts; the rule allows each host while it is in one" });

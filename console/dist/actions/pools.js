@@ -1,9 +1,9 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-import { dryRun, objectPath } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { bytes, span } from "../format.js";
-import { Text } from "../parts.js";
-import { hostName } from "../store.js";
+import { dryRun, objectPath } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { bytes, span } from "../shared/format.js";
+import { Text } from "../shared/parts.js";
+import { hostName } from "../shared/store.js";
 const poolPath = (pool) => objectPath("pools", pool);
 const rebalancingPath = (pool) => `${poolPath(pool)}/rebalancing`;
 /** Says why the pool is in its state, and lists the next moves. */

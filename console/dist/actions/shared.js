@@ -1,11 +1,11 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // Fields and texts that the actions of several kinds of objects use.
-import { dryRun } from "../api.js";
-import { warn } from "../dialog.js";
-import { go, place } from "../place.js";
-import { freedNote } from "../protection.js";
-import { DEFAULTS } from "../rules.js";
-import { all } from "../store.js";
+import { dryRun } from "../shared/api.js";
+import { warn } from "../shared/dialog.js";
+import { go, place } from "../shared/place.js";
+import { DEFAULTS } from "../shared/rules.js";
+import { all } from "../shared/store.js";
+import { freedNote } from "./protection.js";
 /** Navigates to `to` if the page of the deleted object is still open. */
 export const leavePage = (page, to) => place.value.path === page && go(to);
 export const PERMANENTLY = { name: "now", label: "Delete permanently; this cannot be undone", kind: "check" };

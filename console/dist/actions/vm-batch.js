@@ -1,14 +1,14 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // Tags, migrates, snapshots or backs up the selected VMs. The host queues the work, so it goes on without this page.
 import { useEffect, useState } from "preact/hooks";
-import { Button } from "../actions.js";
-import { useAnswer } from "../answer.js";
-import { Refused, allPages, callApi, identity } from "../api.js";
-import { openDialog, showError } from "../dialog.js";
-import { count, now, splitNames } from "../format.js";
-import { State, Text } from "../parts.js";
-import { permits } from "../rights.js";
-import { all } from "../store.js";
+import { Button } from "../shared/action.js";
+import { useAnswer } from "../shared/answer.js";
+import { Refused, allPages, callApi, identity } from "../shared/api.js";
+import { openDialog, showError } from "../shared/dialog.js";
+import { count, now, splitNames } from "../shared/format.js";
+import { State, Text } from "../shared/parts.js";
+import { permits } from "../shared/rights.js";
+import { all } from "../shared/store.js";
 import { hostChoices } from "./shared.js";
 const nameOf = (vm) => vm.name;
 const isComplete = (vm) => vm.state !== "creating" && vm.state !== "unfinished";

@@ -1,16 +1,16 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The actions on a VM.
-import { obstacles } from "../actions.js";
-import { dryRun, objectPath } from "../api.js";
-import { openDialog, warn } from "../dialog.js";
-import { tagsField } from "../names.js";
-import { Text } from "../parts.js";
-import { protections } from "../protection.js";
-import { permittedFields } from "../rights.js";
-import { changedStartOrder, startOrderFields } from "../start-order.js";
-import { all, may } from "../store.js";
-import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
+import { obstacles } from "../shared/action.js";
+import { dryRun, objectPath } from "../shared/api.js";
+import { openDialog, warn } from "../shared/dialog.js";
+import { tagsField } from "../shared/names.js";
+import { Text } from "../shared/parts.js";
+import { permittedFields } from "../shared/rights.js";
+import { all, may } from "../shared/store.js";
+import { protections } from "./protection.js";
 import { PERMANENTLY, binNotice, deletedNote, hostChoices, leavePage, ownerOf } from "./shared.js";
+import { changedStartOrder, startOrderFields } from "./start-order.js";
+import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "./vm-settings.js";
 const OVERCOMMIT = { name: "overcommit", label: "Overcommit: change it even if some VMs could not restart after a host failure", kind: "check" };
 /** The settings that change while the VM runs. */
 const IMMEDIATE_FIELDS = ["cdrom", "priority", "high_availability", "freeze"];

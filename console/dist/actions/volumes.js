@@ -1,10 +1,10 @@
 import { jsxs as _jsxs } from "preact/jsx-runtime";
-import { dryRun, objectPath } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { bytes, exactBytes } from "../format.js";
-import { go } from "../place.js";
-import { protections } from "../protection.js";
-import { all } from "../store.js";
+import { dryRun, objectPath } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { bytes, exactBytes } from "../shared/format.js";
+import { go } from "../shared/place.js";
+import { all } from "../shared/store.js";
+import { protections } from "./protection.js";
 import { PERMANENTLY, binNotice, copies, deletedNote, hostChoices, leavePage, ownerOf, poolField, templateOf, withNumbers } from "./shared.js";
 const volumePath = (volume) => objectPath("volumes", volume);
 export const resize = {

@@ -2,9 +2,9 @@ import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // A window filled by a VM's screen or serial console. Reconnects after an interruption, always to the same VM.
 import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { Refused, callApi, objectPath, sentPath } from "../api.js";
-import { Login } from "../login.js";
-import { param, setParam } from "../place.js";
+import { Refused, callApi, objectPath, sentPath } from "../shared/api.js";
+import { Login } from "../shared/login.js";
+import { param, setParam } from "../shared/place.js";
 import { layouts, rememberLayout, rememberedLayout } from "./keyboard.js";
 const RECONNECT_MS = 2000;
 export function open(root, name, which) {

@@ -1,15 +1,15 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The settings tab for the user's own account: password, second factor and a token for the command line.
-import { Button } from "../actions.js";
 import { newPassword } from "../actions/people.js";
-import { useAnswer } from "../answer.js";
-import { Refused, callApi } from "../api.js";
-import { Dialog, Notes, openDialog, showError } from "../dialog.js";
-import { count, time } from "../format.js";
-import { logOut, logoutReason } from "../login.js";
-import { Facts, Section, State } from "../parts.js";
-import { ownRoles } from "../rights.js";
-import { me } from "../store.js";
+import { Button } from "../shared/action.js";
+import { useAnswer } from "../shared/answer.js";
+import { Refused, callApi } from "../shared/api.js";
+import { Dialog, Notes, openDialog, showError } from "../shared/dialog.js";
+import { count, time } from "../shared/format.js";
+import { logOut, logoutReason } from "../shared/login.js";
+import { Facts, Section, State } from "../shared/parts.js";
+import { ownRoles } from "../shared/rights.js";
+import { me } from "../shared/store.js";
 const PASSWORD = { name: "password", label: "Your password", kind: "password", autocomplete: "current-password", required: true };
 const CODE = { name: "code", label: "One-time code", autocomplete: "one-time-code", required: true };
 /** Width of the light border that scanners need, in modules. */

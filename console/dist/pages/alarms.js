@@ -1,14 +1,14 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 // The alarms page: active alarms, mutes and past alarms.
-import { AlarmList } from "../alarm.js";
-import { alarms } from "../alarms.js";
-import { useAnswer } from "../answer.js";
-import { callApi } from "../api.js";
-import { showError } from "../dialog.js";
-import { span, time } from "../format.js";
-import { Section, SeverityMark, Text } from "../parts.js";
-import { readOnlyReason, may, hostName } from "../store.js";
-import { Table } from "../table.js";
+import { alarms } from "../shared/alarms.js";
+import { useAnswer } from "../shared/answer.js";
+import { callApi } from "../shared/api.js";
+import { showError } from "../shared/dialog.js";
+import { span, time } from "../shared/format.js";
+import { Section, SeverityMark, Text } from "../shared/parts.js";
+import { readOnlyReason, may, hostName } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import { AlarmList } from "./alarm.js";
 /** Describes a mute's subject. The IDs of hosts, paths and links begin with the numbers of their hosts. */
 function subjectText({ type, id }) {
     if (!["host", "path", "link"].includes(type))

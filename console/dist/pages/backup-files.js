@@ -1,15 +1,15 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 // The files in a backup: browse folders and download files.
 import { useEffect, useMemo, useState } from "preact/hooks";
-import { useFetched } from "../answer.js";
-import { sentPath } from "../api.js";
-import { Session } from "../backup-session.js";
-import { bytes, time } from "../format.js";
-import { Icon } from "../icons.js";
-import { Text } from "../parts.js";
-import { go, param } from "../place.js";
-import { targetPath } from "../protection.js";
-import { Table } from "../table.js";
+import { targetPath } from "../actions/protection.js";
+import { useFetched } from "../shared/answer.js";
+import { sentPath } from "../shared/api.js";
+import { bytes, time } from "../shared/format.js";
+import { Icon } from "../shared/icons.js";
+import { Text } from "../shared/parts.js";
+import { go, param } from "../shared/place.js";
+import { Table } from "../shared/table.js";
+import { Session } from "./backup-session.js";
 /** Largest download. The browser holds a file in memory until it is known to be complete. */
 const DOWNLOAD_BYTES_MAX = 2 ** 30;
 export const filesLink = (target, files, filesystem = "", path = "") => `/backups?${new URLSearchParams({ target, files, filesystem, path })}`;

@@ -1,14 +1,14 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The bin: deleted volumes and VMs that can be restored, and deleted data that clones keep in use.
-import { ActionButtons } from "../actions.js";
-import { useAnswer, useList } from "../answer.js";
-import { openDialog } from "../dialog.js";
-import { bytes, minute, time } from "../format.js";
-import { Age, Section, Text } from "../parts.js";
-import { freedNote, holderText, noun, pathOf } from "../protection.js";
-import { mayOnTags } from "../rights.js";
-import { all, lastTaskEnd, may } from "../store.js";
-import { Table } from "../table.js";
+import { freedNote, holderText, noun, pathOf } from "../actions/protection.js";
+import { ActionButtons } from "../shared/action.js";
+import { useAnswer, useList } from "../shared/answer.js";
+import { openDialog } from "../shared/dialog.js";
+import { bytes, minute, time } from "../shared/format.js";
+import { Age, Section, Text } from "../shared/parts.js";
+import { mayOnTags } from "../shared/rights.js";
+import { all, lastTaskEnd, may } from "../shared/store.js";
+import { Table } from "../shared/table.js";
 const holdersText = (holders) => holders.map(holderText).join(", ");
 const fits = ({ tags }) => mayOnTags("admin", tags);
 const entryActions = [

@@ -1,10 +1,10 @@
 import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The settings tab for the certificate of the console and the API.
-import { useAnswer } from "../answer.js";
-import { callApi } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { Facts, Section } from "../parts.js";
-import { may } from "../store.js";
+import { useAnswer } from "../shared/answer.js";
+import { callApi } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { Facts, Section } from "../shared/parts.js";
+import { may } from "../shared/store.js";
 /** More than a host accepts, so the host explains the limit, and the browser never reads a huge file. */
 const MAX_READ_BYTES = 64 << 10;
 const read = (file) => file.slice(0, MAX_READ_BYTES).text();

@@ -1,12 +1,12 @@
 import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
 // The diagnosis of the logs of all hosts around one time, with a timeline.
 import { useEffect, useState } from "preact/hooks";
-import { callApi } from "../api.js";
-import { count, time } from "../format.js";
-import { Section, State, Text } from "../parts.js";
-import { param } from "../place.js";
-import { all } from "../store.js";
-import { Table } from "../table.js";
+import { callApi } from "../shared/api.js";
+import { count, time } from "../shared/format.js";
+import { Section, State, Text } from "../shared/parts.js";
+import { param } from "../shared/place.js";
+import { all } from "../shared/store.js";
+import { Table } from "../shared/table.js";
 /** Number of lines that are shown. They are the most important ones. */
 const SHOWN = 20;
 /** Height of a host's lane in the timeline, in pixels. */

@@ -1,12 +1,12 @@
 import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
 // The events page: the merged event logs of all hosts, with live updates.
 import { useEffect, useState } from "preact/hooks";
-import { Refused, callApi } from "../api.js";
-import { time } from "../format.js";
-import { State, Text } from "../parts.js";
-import { param } from "../place.js";
-import { hostName } from "../store.js";
-import { Table } from "../table.js";
+import { Refused, callApi } from "../shared/api.js";
+import { time } from "../shared/format.js";
+import { State, Text } from "../shared/parts.js";
+import { param } from "../shared/place.js";
+import { hostName } from "../shared/store.js";
+import { Table } from "../shared/table.js";
 /** Maximum number of events shown. The newest are kept. */
 const MAX_EVENTS = 400;
 const RECONNECT_MS = 3000;

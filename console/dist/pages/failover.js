@@ -1,9 +1,9 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // High availability on the page of the hosts: its state, and the actions that change it.
-import { Creations } from "../actions.js";
-import { Unknown, useCurrent } from "../load.js";
-import { Section } from "../parts.js";
-import { Failover } from "../summary.js";
+import { Creations } from "../shared/action.js";
+import { Unknown, useCurrent } from "../shared/load.js";
+import { Section } from "../shared/parts.js";
+import { Failover } from "./summary.js";
 export function HighAvailability() {
     const status = useCurrent("/ha");
     const tools = _jsxs(_Fragment, { children: [_jsx(Creations, { of: status?.disarmed_until_ms ? "arm" : "disarm" }), _jsx(Creations, { of: "ha" })] });

@@ -1,21 +1,21 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The list of hosts, and the detail page of a host.
-import { Creations, BulkActions, ActionMenu } from "../actions.js";
-import { useAnswer } from "../answer.js";
-import { Charts } from "../charts.js";
-import { FailureDomains } from "../domains.js";
-import { bytes, count, time } from "../format.js";
-import { ClusterTest, CpuModels } from "../hardware.js";
-import { History } from "../history.js";
-import { diskState, file, hostColumns, hostState, summaryOf } from "../host-parts.js";
-import { LoadBar, Unknown, useCurrent } from "../load.js";
-import { Age, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
-import { all, cluster } from "../store.js";
-import { Table } from "../table.js";
-import { UpdateProgress, UpgradeReminder } from "../update.js";
+import { UpdateProgress, UpgradeReminder } from "../actions/update.js";
+import { Creations, BulkActions, ActionMenu } from "../shared/action.js";
+import { useAnswer } from "../shared/answer.js";
+import { Charts } from "../shared/charts.js";
+import { bytes, count, time } from "../shared/format.js";
+import { LoadBar, Unknown, useCurrent } from "../shared/load.js";
+import { Age, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../shared/parts.js";
+import { all, cluster } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import { FailureDomains } from "./domains.js";
+import { HighAvailability } from "./failover.js";
+import { History } from "./history.js";
+import { ClusterTest, CpuModels } from "./host-hardware.js";
+import { diskState, file, hostColumns, hostState, summaryOf } from "./host-parts.js";
 import { Card, Notice, ObjectPage } from "./object.js";
 import { HostedVms } from "./vm-list.js";
-import { HighAvailability } from "./failover.js";
 /** Describes a drive from its SMART data. */
 const drive = ({ smart }) => !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
 const encryption = (isEncrypted) => (isEncrypted ? "encrypted" : "not encrypted");

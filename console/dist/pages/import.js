@@ -1,14 +1,14 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 import { useEffect, useState } from "preact/hooks";
-import { Buttons } from "../actions.js";
 import { checkImport, draft, openImport, openLogin } from "../actions/import.js";
-import { callApi } from "../api.js";
-import { showError } from "../dialog.js";
-import { bytes, count, span } from "../format.js";
-import { NotFound, Section, State, Text } from "../parts.js";
-import { go } from "../place.js";
-import { all, link, one, readOnlyReason } from "../store.js";
-import { Table } from "../table.js";
+import { Buttons } from "../shared/action.js";
+import { callApi } from "../shared/api.js";
+import { showError } from "../shared/dialog.js";
+import { bytes, count, span } from "../shared/format.js";
+import { NotFound, Section, State, Text } from "../shared/parts.js";
+import { go } from "../shared/place.js";
+import { all, link, one, readOnlyReason } from "../shared/store.js";
+import { Table } from "../shared/table.js";
 const POLL_MS = 1000;
 /** A longer list of VMs is folded. */
 const MAX_OPEN_NAMES = 6;

@@ -1,7 +1,7 @@
 import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // Selects the page for the URL. Of these pages, only the overview is part of the first view.
-import { place } from "../place.js";
-import { mayOpen, sectionOf } from "../places.js";
+import { place } from "../shared/place.js";
+import { mayOpen, sectionOf } from "../shared/places.js";
 import { Alarms } from "./alarms.js";
 import { Backups } from "./backups.js";
 import { Bin } from "./bin.js";

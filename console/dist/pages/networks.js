@@ -1,11 +1,11 @@
 import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
 // The list of networks with the network check, and the page of a network with its VMs.
-import { ActionMenu, Creations } from "../actions.js";
-import { count } from "../format.js";
-import { NetworkChecks } from "../network-check.js";
-import { Age, HostLink, NotFound, State, Text } from "../parts.js";
-import { all, hostName, one } from "../store.js";
-import { Table } from "../table.js";
+import { ActionMenu, Creations } from "../shared/action.js";
+import { count } from "../shared/format.js";
+import { Age, HostLink, NotFound, State, Text } from "../shared/parts.js";
+import { all, hostName, one } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import { NetworkChecks } from "./network-check.js";
 import { Card, Notice, ObjectPage } from "./object.js";
 import { UsedBy } from "./vm-list.js";
 const vlan = (network) => (network.trunk ? `trunk ${network.trunk}` : String(network.vlan ?? "untagged"));

@@ -1,13 +1,13 @@
 import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { offered, startAction } from "../actions.js";
-import { AlarmList } from "../alarm.js";
-import { alarms, isMuted, pageOf } from "../alarms.js";
-import { Icon } from "../icons.js";
-import { Facts, Tabs } from "../parts.js";
-import { param, place } from "../place.js";
-import { places, sectionOf } from "../places.js";
-import { readOnlyReason } from "../store.js";
+import { offered, startAction } from "../shared/action.js";
+import { alarms, isMuted, pageOf } from "../shared/alarms.js";
+import { Icon } from "../shared/icons.js";
+import { Facts, Tabs } from "../shared/parts.js";
+import { param, place } from "../shared/place.js";
+import { places, sectionOf } from "../shared/places.js";
+import { readOnlyReason } from "../shared/store.js";
+import { AlarmList } from "./alarm.js";
 const MENUS = ["Power", "Protect", "Edit", "More"];
 const menuOf = ({ menu, part }) => menu ?? (part === "snapshots" || part === "backups" ? "Protect" : "More");
 /** Returns the attributes that disable a button while nothing can be changed. */

@@ -1,12 +1,12 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The settings tabs that say who has access: users, grants, login providers, tokens, and the list of all credentials.
-import { ActionButtons, Button, Creations } from "../actions.js";
 import { adoptCredential, deleteToken, providerActions, removeGrant, revokeJoinToken, setTotpPolicy, userActions } from "../actions/people.js";
-import { useAnswer, useList } from "../answer.js";
-import { time } from "../format.js";
-import { Age, State, Text } from "../parts.js";
-import { roleText } from "../rights.js";
-import { Table } from "../table.js";
+import { ActionButtons, Button, Creations } from "../shared/action.js";
+import { useAnswer, useList } from "../shared/answer.js";
+import { time } from "../shared/format.js";
+import { Age, State, Text } from "../shared/parts.js";
+import { roleText } from "../shared/rights.js";
+import { Table } from "../shared/table.js";
 const emptyText = ({ is, wrong }, text) => _jsx(Text, { of: wrong?.message ?? (is ? text : "Loading…") });
 const CREATED = {
     title: "Created", by: (it) => it.created_ms ?? 0, show: (it) => (it.created_ms ? _jsx(Age, { at: it.created_ms }) : "unknown"), right: true, wide: true,

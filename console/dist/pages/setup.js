@@ -1,11 +1,11 @@
 import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The steps that remain until a new cluster is ready for use. Only admins see them, on the overview.
 import { useState } from "preact/hooks";
-import { Button, creations, startAction } from "../actions.js";
-import { useAnswer } from "../answer.js";
-import { openDialog } from "../dialog.js";
-import { Section, State } from "../parts.js";
-import { all, cluster } from "../store.js";
+import { Button, creations, startAction } from "../shared/action.js";
+import { useAnswer } from "../shared/answer.js";
+import { openDialog } from "../shared/dialog.js";
+import { Section, State } from "../shared/parts.js";
+import { all, cluster } from "../shared/store.js";
 /** Returns true if a list has an item. */
 function useHasItems(path) {
     const list = useAnswer(`${path}?limit=1`).is;

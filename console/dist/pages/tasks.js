@@ -1,11 +1,11 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 // The tasks page: running and finished tasks.
-import { Buttons, BulkActions } from "../actions.js";
-import { span } from "../format.js";
-import { Progress } from "../frame.js";
-import { Age, State, Text, outcome } from "../parts.js";
-import { all, hostName } from "../store.js";
-import { Table } from "../table.js";
+import { Buttons, BulkActions } from "../shared/action.js";
+import { span } from "../shared/format.js";
+import { Age, State, Text, outcome } from "../shared/parts.js";
+import { all, hostName } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import { Progress } from "./frame.js";
 export const Tasks = () => (_jsx(Table, { title: "Tasks", rows: all("task"), id: (task) => task.id, sort: "-id", empty: "No tasks yet.", texts: true, many: (tasks) => _jsx(BulkActions, { of: "task", them: tasks, name: (task) => task.description }), act: (task) => _jsx(Buttons, { of: "task", it: task }), columns: [
         { title: "ID", by: (task) => task.id, wide: true },
         { title: "Description", by: (task) => task.description, show: (task) => _jsxs(_Fragment, { children: [_jsx(Text, { of: task.description }), outcome(task) && _jsxs("small", { children: [" \u2013 ", outcome(task)] }), task.error && !task.cancelled && _jsx("p", { class: "wrong", children: _jsx(Text, { of: task.error }) })] }) },

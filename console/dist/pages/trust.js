@@ -1,8 +1,8 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 // The settings tab with the fingerprints of the authority and the hosts.
-import { useAnswer } from "../answer.js";
-import { Age, Facts, Section, State, Text } from "../parts.js";
-import { Table } from "../table.js";
+import { useAnswer } from "../shared/answer.js";
+import { Age, Facts, Section, State, Text } from "../shared/parts.js";
+import { Table } from "../shared/table.js";
 /** Groups the digits, so that they are easy to compare and the line can wrap. */
 const grouped = (hash) => hash?.match(/.{8}/g)?.join(" ") ?? "none";
 export function Trust() {

@@ -1,17 +1,17 @@
 import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
-import { Buttons, offered, startAction } from "../actions.js";
+import { startOrderFacts } from "../actions/start-order.js";
+import { busField, modelField, settingFacts } from "../actions/vm-settings.js";
 import { changeSettings } from "../actions/vms.js";
 import { resize } from "../actions/volumes.js";
-import { Refused, callApi, objectPath, objectSegment } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { bytes } from "../format.js";
-import { Icon } from "../icons.js";
-import { Section, State } from "../parts.js";
-import { mayOn, permits } from "../rights.js";
-import { startOrderFacts } from "../start-order.js";
-import { all, readOnlyReason, may, one } from "../store.js";
-import { Table } from "../table.js";
-import { busField, modelField, settingFacts } from "../vm-settings.js";
+import { Buttons, offered, startAction } from "../shared/action.js";
+import { Refused, objectPath, objectSegment } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { bytes } from "../shared/format.js";
+import { Icon } from "../shared/icons.js";
+import { Section, State } from "../shared/parts.js";
+import { mayOn, permits } from "../shared/rights.js";
+import { all, readOnlyReason, may, one } from "../shared/store.js";
+import { Table } from "../shared/table.js";
 import { Card, unlessReadOnly } from "./object.js";
 /** Shows a value. It is a button that starts `action`, if the user may change it. */
 function Changeable({ what, action, it, children }) {
@@ -80,7 +80,7 @@ const ChangeDisk = ({ vm, it, path }) => mayOn("admin", vm.name) && (_jsx("butto
             ...(vm.disks[0]?.volume === it.volume ? [] : [{ name: "boot_first", label: "Boot from this disk before the other disks", kind: "check" }]),
         ],
         verb: "Change",
-        act: async (values) => void (await callApi("PATCH", `${objectPath("vms", vm)}/${path}`, values, vm)),
+        request: (values) => ["PATCH", `${objectPath("vms", vm)}/${path}`, values, vm],
     }), children: _jsx(Icon, { of: "settings" }) }));
 const ALLOWANCES = [["mac-spoofing", "other MAC addresses"], ["dhcp-server", "DHCP answers"], ["spanning-tree", "spanning tree frames"]];
 /** Button that changes an interface's network, model, link, rate limit and filter. */
@@ -94,12 +94,12 @@ const ChangeInterface = ({ vm, it }) => may("admin") && (_jsx("button", { class:
             { name: "down", label: "Take the link down, as if the cable were pulled", kind: "check", value: it.down },
         ],
         verb: "Change",
-        act: async ({ network, model, rate: text, allow, down }) => {
+        request: ({ network, model, rate: text, allow, down }) => {
             const rate = Math.round(Number(text ?? 0) * 1e6);
             if (!Number.isSafeInteger(rate) || rate < 0)
                 throw new Refused(0, "Rate limit: enter a number, like 100", "", "rate");
             const deny = ALLOWANCES.map(([name]) => name).filter((name) => !allow.includes(name));
-            await callApi("PATCH", `${objectPath("vms", vm)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, model, rate, allow, deny, down }, vm);
+            return ["PATCH", `${objectPath("vms", vm)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, model, rate, allow, deny, down }, vm];
         },
     }), children: _jsx(Icon, { of: "settings" }) }));
 const interfaceNotes = (it) => [it.attaching && "changing", it.model !== "virtio" && it.model, it.pending_model && `${it.pending_model} at next start`, it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`,

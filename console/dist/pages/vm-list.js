@@ -1,15 +1,15 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 // The list of VMs, with their load and their backups.
 import { useMemo } from "preact/hooks";
-import { ActionMenu, Creations, SelectedVms } from "../actions.js";
 import { BatchButtons, BatchProgress } from "../actions/vm-batch.js";
-import { bytes, now, roughSpan, time } from "../format.js";
-import { Icon } from "../icons.js";
-import { BACKUP_TONES, Unknown, useCurrent } from "../load.js";
-import { Section, State, Text, HostLink } from "../parts.js";
-import { param } from "../place.js";
-import { all, hostName, one, may } from "../store.js";
-import { Table } from "../table.js";
+import { ActionMenu, Creations, SelectedVms } from "../shared/action.js";
+import { bytes, now, roughSpan, time } from "../shared/format.js";
+import { Icon } from "../shared/icons.js";
+import { BACKUP_TONES, Unknown, useCurrent } from "../shared/load.js";
+import { Section, State, Text, HostLink } from "../shared/parts.js";
+import { param } from "../shared/place.js";
+import { all, hostName, one, may } from "../shared/store.js";
+import { Table } from "../shared/table.js";
 const addresses = (vm) => vm.interfaces.flatMap((one) => one.addresses);
 const tags = (vm) => vm.tags ?? [];
 /** Returns true if some of the VM's settings take effect only at its next start. */

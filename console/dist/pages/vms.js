@@ -1,13 +1,13 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 // The detail page of a VM.
-import { ActionButtons, Buttons } from "../actions.js";
+import { pendingText } from "../actions/vm-settings.js";
 import { restart } from "../actions/vms.js";
-import { History } from "../history.js";
-import { NotFound, State, Text } from "../parts.js";
-import { BackupSummary, Snapshots } from "../snapshots.js";
-import { hostName, one } from "../store.js";
-import { pendingText } from "../vm-settings.js";
+import { ActionButtons, Buttons } from "../shared/action.js";
+import { NotFound, State, Text } from "../shared/parts.js";
+import { hostName, one } from "../shared/store.js";
+import { History } from "./history.js";
 import { Notice, ObjectPage } from "./object.js";
+import { BackupSummary, Snapshots } from "./snapshots.js";
 import { VmHardwareTab } from "./vm-hardware.js";
 import { VmSummaryTab } from "./vm-summary.js";
 const Notices = ({ vm }) => (_jsxs(_Fragment, { children: [vm.reason && _jsx(Notice, { children: _jsx(Text, { of: vm.reason }) }), vm.migration_target != null && _jsxs(Notice, { tone: "info", children: ["Migrating to ", hostName(vm.migration_target), "."] }), vm.changing_cdroms && _jsx(Notice, { tone: "info", children: "The change of a CD-ROM is not in effect yet." }), vm.pending_config && _jsxs(Notice, { tone: "info", action: _jsx(ActionButtons, { of: [restart], it: vm }), children: [_jsx("b", { children: "At next start" }), " ", pendingText(vm, vm.pending_config)] })] }));

@@ -1,16 +1,16 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The list of volumes, and the detail page of a volume with its copies and clients.
-import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
 import { ownerOf } from "../actions/shared.js";
-import { useAnswer } from "../answer.js";
-import { Charts } from "../charts.js";
-import { bytes } from "../format.js";
-import { History } from "../history.js";
-import { Age, NotFound, Section, State } from "../parts.js";
-import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
-import { all, cluster, hostName, one, may } from "../store.js";
-import { Table } from "../table.js";
+import { Buttons, Creations, BulkActions, ActionMenu } from "../shared/action.js";
+import { useAnswer } from "../shared/answer.js";
+import { Charts } from "../shared/charts.js";
+import { bytes } from "../shared/format.js";
+import { Age, NotFound, Section, State } from "../shared/parts.js";
+import { all, cluster, hostName, one, may } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import { History } from "./history.js";
 import { Card, Notice, ObjectPage } from "./object.js";
+import { BackupSummary, Origin, Snapshots } from "./snapshots.js";
 /** Maps each volume to its VM or image, so that a list needs only one pass. */
 function owners() {
     const of = new Map(all("image").map((image) => [image.volume, `image ${image.name}`]));

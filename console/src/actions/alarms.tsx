@@ -1,11 +1,11 @@
 // The actions on alarms and their notification targets.
-import type { Action, Creation } from "../actions.js";
-import { type Field, openDialog } from "../dialog.js";
-import { Text } from "../parts.js";
-import { go } from "../place.js";
-import { DEFAULTS } from "../rules.js";
-import type { Alarm } from "../store.js";
-import { all, may } from "../store.js";
+import type { Action, Creation } from "../shared/action.js";
+import { type Field, openDialog } from "../shared/dialog.js";
+import { Text } from "../shared/parts.js";
+import { go } from "../shared/place.js";
+import { DEFAULTS } from "../shared/rules.js";
+import type { Alarm } from "../shared/store.js";
+import { all, may } from "../shared/store.js";
 import { withNumbers } from "./shared.js";
 
 const vmOf = ({ subject: { type, id } }: Alarm) =>

@@ -1,15 +1,15 @@
 // The actions on tasks and on the cluster as a whole: access, tests, the CPU baseline and high availability.
-import type { Action, Creation } from "../actions.js";
-import { callApi, dryRun } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { go, place } from "../place.js";
-import { mayOn } from "../rights.js";
-import { DEFAULTS } from "../rules.js";
-import { ShutdownPlan } from "../shutdown.js";
-import { all, may, me } from "../store.js";
-import type { HaStatus, ShutdownStatus, Task, UpdateStatus } from "../types.js";
-import { UpdatePlan } from "../update.js";
+import type { Action, Creation } from "../shared/action.js";
+import { callApi, dryRun } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { go, place } from "../shared/place.js";
+import { mayOn } from "../shared/rights.js";
+import { DEFAULTS } from "../shared/rules.js";
+import { all, may, me } from "../shared/store.js";
+import type { HaStatus, ShutdownStatus, Task, UpdateStatus } from "../shared/types.js";
 import { withNumbers } from "./shared.js";
+import { ShutdownPlan } from "./shutdown.js";
+import { UpdatePlan } from "./update.js";
 
 function mayCancel({ actor, is_by_admin, is_scheduled, vm }: Task) {
   if (!actor) return may(is_scheduled ? "admin" : "operator");

@@ -1,11 +1,11 @@
 // The actions on disks.
-import type { Action, Creation } from "../actions.js";
-import { dryRun } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { bytes } from "../format.js";
-import { Icon } from "../icons.js";
-import { cluster, hostName } from "../store.js";
-import type { Disk } from "../types.js";
+import type { Action, Creation } from "../shared/action.js";
+import { dryRun } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { bytes } from "../shared/format.js";
+import { Icon } from "../shared/icons.js";
+import { cluster, hostName } from "../shared/store.js";
+import type { Disk } from "../shared/types.js";
 import { giveUp, poolField } from "./shared.js";
 
 const diskEvacuationPlan = ({ copies, evacuation, pool }: Disk) => (

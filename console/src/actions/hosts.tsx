@@ -1,12 +1,12 @@
 // The actions on hosts.
-import type { Action, Creation } from "../actions.js";
-import { dryRun, objectPath } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { Icon } from "../icons.js";
-import { domainNames } from "../names.js";
-import { Text } from "../parts.js";
-import { hostName } from "../store.js";
-import type { Expulsion, Host, Maintenance, Token } from "../types.js";
+import type { Action, Creation } from "../shared/action.js";
+import { dryRun, objectPath } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { Icon } from "../shared/icons.js";
+import { domainNames } from "../shared/names.js";
+import { Text } from "../shared/parts.js";
+import { hostName } from "../shared/store.js";
+import type { Expulsion, Host, Maintenance, Token } from "../shared/types.js";
 import { giveUp, leavePage } from "./shared.js";
 
 const hostPath = (host: Host) => objectPath("hosts", host);

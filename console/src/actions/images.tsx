@@ -1,12 +1,12 @@
 // The actions on images.
-import type { Action, Creation } from "../actions.js";
-import { objectPath } from "../api.js";
-import { type Field, openDialog } from "../dialog.js";
-import { freedNote } from "../protection.js";
-import { cluster, hostName } from "../store.js";
-import type { Deleted, Image } from "../types.js";
-import { beginUpload } from "../upload.js";
+import type { Action, Creation } from "../shared/action.js";
+import { objectPath } from "../shared/api.js";
+import { type Field, openDialog } from "../shared/dialog.js";
+import { cluster, hostName } from "../shared/store.js";
+import type { Deleted, Image } from "../shared/types.js";
+import { freedNote } from "./protection.js";
 import { leavePage, poolField } from "./shared.js";
+import { beginUpload } from "./upload.js";
 
 const KINDS: [string, string][] = [["iso", "ISO, for a CD-ROM drive"], ["disk", "disk"]];
 

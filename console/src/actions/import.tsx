@@ -1,16 +1,16 @@
 // The dialogs that begin an import: its source, and the login of an ESXi host. The page of its plan follows.
 import { signal } from "@preact/signals";
-import type { Creation } from "../actions.js";
-import { callApi } from "../api.js";
-import { type Field, type Values, openDialog, warn } from "../dialog.js";
-import { exactBytes } from "../format.js";
-import { tagsField } from "../names.js";
-import { go } from "../place.js";
-import { cluster, hostName } from "../store.js";
-import type { ImportVms, SourceKeys, Task } from "../types.js";
-import { beginOvaUpload } from "../upload.js";
-import { busField, modelField } from "../vm-settings.js";
+import type { Creation } from "../shared/action.js";
+import { callApi } from "../shared/api.js";
+import { type Field, type Values, openDialog, warn } from "../shared/dialog.js";
+import { exactBytes } from "../shared/format.js";
+import { tagsField } from "../shared/names.js";
+import { go } from "../shared/place.js";
+import { cluster, hostName } from "../shared/store.js";
+import type { ImportVms, SourceKeys, Task } from "../shared/types.js";
 import { copies, poolField, withNumbers } from "./shared.js";
+import { beginOvaUpload } from "./upload.js";
+import { busField, modelField } from "./vm-settings.js";
 
 /** This tab's latest plan or import. Its request may hold a password, so it is stored nowhere, and ends with a reload. */
 export const draft = signal<{ task: number; request: ImportVms; isPlan: boolean; ticks: Record<string, boolean> } | undefined>(undefined);

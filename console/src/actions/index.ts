@@ -1,8 +1,6 @@
 // The registry of all actions. Buttons, menus and the command palette are generated from it, so they always offer the same.
-import type { Action, Creation } from "../actions.js";
-import { policyCreation } from "../policies.js";
-import { targetCreations } from "../protection.js";
-import type { ObjectType, Objects } from "../store.js";
+import type { Action, Creation } from "../shared/action.js";
+import type { ObjectType, Objects } from "../shared/store.js";
 import { alarmActions, alarmCreations } from "./alarms.js";
 import { taskActions, clusterCreations } from "./cluster.js";
 import { diskActions, diskCreations } from "./disks.js";
@@ -13,7 +11,9 @@ import { networkActions, networkCreations } from "./networks.js";
 import { vmCreations } from "./new-vm.js";
 import { peopleCreations } from "./people.js";
 import { placementCreations } from "./placement.js";
+import { policyCreation } from "./policies.js";
 import { poolActions, poolCreations } from "./pools.js";
+import { targetCreations } from "./protection.js";
 import { vmActions } from "./vms.js";
 import { volumeActions, volumeCreations } from "./volumes.js";
 

@@ -1,8 +1,8 @@
 // The actions on networks.
-import type { Action, Creation } from "../actions.js";
-import { objectPath } from "../api.js";
-import { openDialog } from "../dialog.js";
-import type { Network } from "../types.js";
+import type { Action, Creation } from "../shared/action.js";
+import { objectPath } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import type { Network } from "../shared/types.js";
 import { leavePage } from "./shared.js";
 
 export const networkActions: Action<Network>[] = [

@@ -1,20 +1,20 @@
 // The forms that create a VM. The first asks how it gets its system, and the second has the fields for that answer.
 // A summary follows.
-import type { Creation, Warned } from "../actions.js";
-import { type ApiRequest, Refused, dryRun } from "../api.js";
-import { type Field, type Values, openDialog, warn } from "../dialog.js";
-import { bytes, count, exactBytes } from "../format.js";
-import { Icon } from "../icons.js";
-import { tagsField } from "../names.js";
-import { Text } from "../parts.js";
-import { go } from "../place.js";
-import { WINDOWS } from "../rules.js";
-import { all, one } from "../store.js";
-import type { CreateVm, ImageKind, Template, VmSettings } from "../types.js";
-import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
+import type { Creation, Warned } from "../shared/action.js";
+import { type ApiRequest, Refused, dryRun } from "../shared/api.js";
+import { type Field, type Values, openDialog, warn } from "../shared/dialog.js";
+import { bytes, count, exactBytes } from "../shared/format.js";
+import { Icon } from "../shared/icons.js";
+import { tagsField } from "../shared/names.js";
+import { Text } from "../shared/parts.js";
+import { go } from "../shared/place.js";
+import { WINDOWS } from "../shared/rules.js";
+import { all, one } from "../shared/store.js";
+import type { CreateVm, ImageKind, Template, VmSettings } from "../shared/types.js";
 import { openUpload } from "./images.js";
 import { openImport } from "./import.js";
 import { copies, poolField, withNumbers } from "./shared.js";
+import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "./vm-settings.js";
 
 const WAYS = {
   template: "Start from a template", disk: "Start from an image", iso: "Install from an ISO",

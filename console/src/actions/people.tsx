@@ -1,13 +1,13 @@
 // The actions on users, grants, login providers and tokens.
-import type { Action, Creation } from "../actions.js";
-import { allPages, objectPath } from "../api.js";
-import { type Field, type Values, note, openDialog, showError } from "../dialog.js";
-import { count } from "../format.js";
-import { tagNames } from "../names.js";
-import { roleText } from "../rights.js";
-import { DEFAULTS } from "../rules.js";
-import { all, me } from "../store.js";
-import type { ApiToken, Credential, Grant, ListedJoinToken, LoginProvider, NewApiToken, User } from "../types.js";
+import type { Action, Creation } from "../shared/action.js";
+import { allPages, objectPath } from "../shared/api.js";
+import { type Field, type Values, note, openDialog, showError } from "../shared/dialog.js";
+import { count } from "../shared/format.js";
+import { tagNames } from "../shared/names.js";
+import { roleText } from "../shared/rights.js";
+import { DEFAULTS } from "../shared/rules.js";
+import { all, me } from "../shared/store.js";
+import type { ApiToken, Credential, Grant, ListedJoinToken, LoginProvider, NewApiToken, User } from "../shared/types.js";
 
 export const newPassword = (label: string): Field =>
   ({ name: "password", label, kind: "password", autocomplete: "new-password", required: true, hint: "at least 12 characters and hard to guess, such as four random words" });

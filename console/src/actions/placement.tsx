@@ -1,10 +1,10 @@
 // The actions on placement rules, and on the balance of the VMs.
-import type { Action, Creation } from "../actions.js";
-import { Refused, callApi, dryRun, objectPath } from "../api.js";
-import { type Field, type Values, openDialog, warn } from "../dialog.js";
-import { domainNames, namesField, namesOf, tagsField } from "../names.js";
-import { all, hostName } from "../store.js";
-import type { ClusterSettings, PlacementRule, VmBalance } from "../types.js";
+import type { Action, Creation } from "../shared/action.js";
+import { Refused, callApi, dryRun, objectPath } from "../shared/api.js";
+import { type Field, type Values, openDialog, warn } from "../shared/dialog.js";
+import { domainNames, namesField, namesOf, tagsField } from "../shared/names.js";
+import { all, hostName } from "../shared/store.js";
+import type { ClusterSettings, PlacementRule, VmBalance } from "../shared/types.js";
 
 const vmsField = (value?: string[]) => namesField("vms", "VMs", namesOf("vm"), value);
 const hostsField = (value: string[] = []): Field => ({ name: "hosts", label: "Hosts", kind: "several", options: all("host").filter((host) => !host.tie_breaker).map((host) => host.name), value });

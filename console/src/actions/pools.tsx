@@ -1,11 +1,11 @@
 // The actions on pools.
-import type { Action, Creation } from "../actions.js";
-import { type Path, dryRun, objectPath } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { bytes, span } from "../format.js";
-import { Text } from "../parts.js";
-import { hostName } from "../store.js";
-import type { Pool, Rebalancing } from "../types.js";
+import type { Action, Creation } from "../shared/action.js";
+import { type Path, dryRun, objectPath } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { bytes, span } from "../shared/format.js";
+import { Text } from "../shared/parts.js";
+import { hostName } from "../shared/store.js";
+import type { Pool, Rebalancing } from "../shared/types.js";
 
 const poolPath = (pool: Pool) => objectPath("pools", pool);
 const rebalancingPath = (pool: Pool): Path => `${poolPath(pool)}/rebalancing`;

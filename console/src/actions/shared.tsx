@@ -1,11 +1,11 @@
 // Fields and texts that the actions of several kinds of objects use.
-import { type ObjectPath, dryRun } from "../api.js";
-import { type Field, type Question, type Values, warn } from "../dialog.js";
-import { go, place } from "../place.js";
-import { freedNote } from "../protection.js";
-import { DEFAULTS } from "../rules.js";
-import { all } from "../store.js";
-import type { Deleted, Volume } from "../types.js";
+import { type ObjectPath, dryRun } from "../shared/api.js";
+import { type Field, type Question, type Values, warn } from "../shared/dialog.js";
+import { go, place } from "../shared/place.js";
+import { DEFAULTS } from "../shared/rules.js";
+import { all } from "../shared/store.js";
+import type { Deleted, Volume } from "../shared/types.js";
+import { freedNote } from "./protection.js";
 
 /** Navigates to `to` if the page of the deleted object is still open. */
 export const leavePage = (page: string, to: string) => place.value.path === page && go(to);

@@ -1,14 +1,14 @@
 // Tags, migrates, snapshots or backs up the selected VMs. The host queues the work, so it goes on without this page.
 import { useEffect, useState } from "preact/hooks";
-import { Button } from "../actions.js";
-import { useAnswer } from "../answer.js";
-import { Refused, allPages, callApi, identity } from "../api.js";
-import { type Question, type Values, openDialog, showError } from "../dialog.js";
-import { count, now, splitNames } from "../format.js";
-import { State, Text } from "../parts.js";
-import { type Needs, permits } from "../rights.js";
-import { all } from "../store.js";
-import type { BackupTarget, OwnVmBatch, Vm, VmBatch, VmWork } from "../types.js";
+import { Button } from "../shared/action.js";
+import { useAnswer } from "../shared/answer.js";
+import { Refused, allPages, callApi, identity } from "../shared/api.js";
+import { type Question, type Values, openDialog, showError } from "../shared/dialog.js";
+import { count, now, splitNames } from "../shared/format.js";
+import { State, Text } from "../shared/parts.js";
+import { type Needs, permits } from "../shared/rights.js";
+import { all } from "../shared/store.js";
+import type { BackupTarget, OwnVmBatch, Vm, VmBatch, VmWork } from "../shared/types.js";
 import { hostChoices } from "./shared.js";
 
 /** The part of a dialog that differs between the kinds of work. */

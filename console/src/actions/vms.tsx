@@ -1,16 +1,16 @@
 // The actions on a VM.
-import { type Action, type Warned, obstacles } from "../actions.js";
-import { type ApiRequest, type Path, dryRun, objectPath } from "../api.js";
-import { type Field, type Values, openDialog, warn } from "../dialog.js";
-import { tagsField } from "../names.js";
-import { Text } from "../parts.js";
-import { protections } from "../protection.js";
-import { permittedFields } from "../rights.js";
-import { changedStartOrder, startOrderFields } from "../start-order.js";
-import { all, may } from "../store.js";
-import type { ChangedVm, Deleted, Task, Vm, VmSettings } from "../types.js";
-import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
+import { type Action, type Warned, obstacles } from "../shared/action.js";
+import { type ApiRequest, type Path, dryRun, objectPath } from "../shared/api.js";
+import { type Field, type Values, openDialog, warn } from "../shared/dialog.js";
+import { tagsField } from "../shared/names.js";
+import { Text } from "../shared/parts.js";
+import { permittedFields } from "../shared/rights.js";
+import { all, may } from "../shared/store.js";
+import type { ChangedVm, Deleted, Task, Vm, VmSettings } from "../shared/types.js";
+import { protections } from "./protection.js";
 import { PERMANENTLY, binNotice, deletedNote, hostChoices, leavePage, ownerOf } from "./shared.js";
+import { changedStartOrder, startOrderFields } from "./start-order.js";
+import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "./vm-settings.js";
 
 const OVERCOMMIT: Field = { name: "overcommit", label: "Overcommit: change it even if some VMs could not restart after a host failure", kind: "check" };
 /** The settings that change while the VM runs. */

@@ -1,12 +1,12 @@
 // The actions on volumes.
-import type { Action, Creation } from "../actions.js";
-import { dryRun, objectPath } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { bytes, exactBytes } from "../format.js";
-import { go } from "../place.js";
-import { protections } from "../protection.js";
-import { all } from "../store.js";
-import type { Deleted, Salvaged, Volume } from "../types.js";
+import type { Action, Creation } from "../shared/action.js";
+import { dryRun, objectPath } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { bytes, exactBytes } from "../shared/format.js";
+import { go } from "../shared/place.js";
+import { all } from "../shared/store.js";
+import type { Deleted, Salvaged, Volume } from "../shared/types.js";
+import { protections } from "./protection.js";
 import { PERMANENTLY, binNotice, copies, deletedNote, hostChoices, leavePage, ownerOf, poolField, templateOf, withNumbers } from "./shared.js";
 
 const volumePath = (volume: Volume) => objectPath("volumes", volume);

@@ -1,10 +1,10 @@
 // A window filled by a VM's screen or serial console. Reconnects after an interruption, always to the same VM.
 import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { type Identified, Refused, callApi, objectPath, sentPath } from "../api.js";
-import { Login } from "../login.js";
-import { param, setParam } from "../place.js";
-import type { Vm } from "../types.js";
+import { type Identified, Refused, callApi, objectPath, sentPath } from "../shared/api.js";
+import { Login } from "../shared/login.js";
+import { param, setParam } from "../shared/place.js";
+import type { Vm } from "../shared/types.js";
 import { layouts, rememberLayout, rememberedLayout } from "./keyboard.js";
 import type { View } from "./view.js";
 

@@ -1,23 +1,23 @@
 // The backups page: the stored backups, the state of the schedules, and the targets.
 import { useEffect, useState } from "preact/hooks";
-import { type Action, ActionButtons, Creations } from "../actions.js";
+import { coverage, planText, policyActions, verifiedText } from "../actions/policies.js";
+import { changeTarget, noun, pageOf, storePassword, targetPath } from "../actions/protection.js";
+import { LastBoot, rehearsalActions, rehearsalText } from "../actions/rehearsals.js";
+import { scheduleText } from "../actions/schedule.js";
 import { copies, poolField, withNumbers } from "../actions/shared.js";
-import { useList } from "../answer.js";
-import { type ObjectPath, type Refused, allPages } from "../api.js";
-import { type Field, openDialog } from "../dialog.js";
-import { bytes, span, time } from "../format.js";
-import { Icon } from "../icons.js";
-import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
-import { go, param } from "../place.js";
-import { coverage, planText, policyActions, verifiedText } from "../policies.js";
-import { changeTarget, noun, pageOf, storePassword, targetPath } from "../protection.js";
-import { LastBoot, rehearsalActions, rehearsalText } from "../rehearsals.js";
-import { nameOfVm, permittedFields } from "../rights.js";
-import { scheduleText } from "../schedule.js";
-import { networksField, replacements, siteActions } from "../site-restore.js";
-import { all, lastTaskEnd, may } from "../store.js";
-import { Table } from "../table.js";
-import type { Backup, BackupPolicy, BackupStatus, BackupTarget } from "../types.js";
+import { networksField, replacements, siteActions } from "../actions/site-restore.js";
+import { type Action, ActionButtons, Creations } from "../shared/action.js";
+import { useList } from "../shared/answer.js";
+import { type ObjectPath, type Refused, allPages } from "../shared/api.js";
+import { type Field, openDialog } from "../shared/dialog.js";
+import { bytes, span, time } from "../shared/format.js";
+import { Icon } from "../shared/icons.js";
+import { Attempt, Paused, State, Tabs, Text } from "../shared/parts.js";
+import { go, param } from "../shared/place.js";
+import { nameOfVm, permittedFields } from "../shared/rights.js";
+import { all, lastTaskEnd, may } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import type { Backup, BackupPolicy, BackupStatus, BackupTarget } from "../shared/types.js";
 import { BackupFiles, filesLink } from "./backup-files.js";
 
 export function Backups() {

@@ -1,10 +1,10 @@
 // The settings tab for the certificate of the console and the API.
-import { useAnswer } from "../answer.js";
-import { callApi } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { Facts, Section } from "../parts.js";
-import { may } from "../store.js";
-import type { CertificateStatus } from "../types.js";
+import { useAnswer } from "../shared/answer.js";
+import { callApi } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { Facts, Section } from "../shared/parts.js";
+import { may } from "../shared/store.js";
+import type { CertificateStatus } from "../shared/types.js";
 
 /** More than a host accepts, so the host explains the limit, and the browser never reads a huge file. */
 const MAX_READ_BYTES = 64 << 10;

@@ -1,13 +1,13 @@
 // The diagnosis of the logs of all hosts around one time, with a timeline.
 import { useEffect, useState } from "preact/hooks";
-import type { Answer } from "../answer.js";
-import { callApi } from "../api.js";
-import { count, time } from "../format.js";
-import { Section, State, Text } from "../parts.js";
-import { param } from "../place.js";
-import { all } from "../store.js";
-import { Table } from "../table.js";
-import type * as api from "../types.js";
+import type { Answer } from "../shared/answer.js";
+import { callApi } from "../shared/api.js";
+import { count, time } from "../shared/format.js";
+import { Section, State, Text } from "../shared/parts.js";
+import { param } from "../shared/place.js";
+import { all } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import type * as api from "../shared/types.js";
 
 /** Number of lines that are shown. They are the most important ones. */
 const SHOWN = 20;

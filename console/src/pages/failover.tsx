@@ -1,9 +1,9 @@
 // High availability on the page of the hosts: its state, and the actions that change it.
-import { Creations } from "../actions.js";
-import { Unknown, useCurrent } from "../load.js";
-import { Section } from "../parts.js";
-import { Failover } from "../summary.js";
-import type { HaStatus } from "../types.js";
+import { Creations } from "../shared/action.js";
+import { Unknown, useCurrent } from "../shared/load.js";
+import { Section } from "../shared/parts.js";
+import type { HaStatus } from "../shared/types.js";
+import { Failover } from "./summary.js";
 
 export function HighAvailability() {
   const status = useCurrent<HaStatus>("/ha");

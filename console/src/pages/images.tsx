@@ -1,11 +1,11 @@
 // The list of images, and the page of an image with the VMs that use it.
-import { ActionMenu, Creations } from "../actions.js";
-import { bytes } from "../format.js";
-import { Age, NotFound, State } from "../parts.js";
-import { all, one } from "../store.js";
-import { Table } from "../table.js";
-import type { Image, Template } from "../types.js";
-import { settingFacts } from "../vm-settings.js";
+import { settingFacts } from "../actions/vm-settings.js";
+import { ActionMenu, Creations } from "../shared/action.js";
+import { bytes } from "../shared/format.js";
+import { Age, NotFound, State } from "../shared/parts.js";
+import { all, one } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import type { Image, Template } from "../shared/types.js";
 import { Card, ObjectPage } from "./object.js";
 import { UsedBy } from "./vm-list.js";
 

@@ -1,17 +1,17 @@
 // The page of an import or of its plan: what was found, the choices, the progress and the results.
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { Buttons } from "../actions.js";
 import { checkImport, draft, openImport, openLogin } from "../actions/import.js";
-import type { Answer } from "../answer.js";
-import { callApi } from "../api.js";
-import { showError } from "../dialog.js";
-import { bytes, count, span } from "../format.js";
-import { NotFound, Section, State, Text } from "../parts.js";
-import { go } from "../place.js";
-import { all, link, one, readOnlyReason } from "../store.js";
-import { type Column, Table } from "../table.js";
-import type { ApiError, ImportReport, ImportState, ImportVms, ImportedVm, SourceDevice, Task } from "../types.js";
+import { Buttons } from "../shared/action.js";
+import type { Answer } from "../shared/answer.js";
+import { callApi } from "../shared/api.js";
+import { showError } from "../shared/dialog.js";
+import { bytes, count, span } from "../shared/format.js";
+import { NotFound, Section, State, Text } from "../shared/parts.js";
+import { go } from "../shared/place.js";
+import { all, link, one, readOnlyReason } from "../shared/store.js";
+import { type Column, Table } from "../shared/table.js";
+import type { ApiError, ImportReport, ImportState, ImportVms, ImportedVm, SourceDevice, Task } from "../shared/types.js";
 
 const POLL_MS = 1000;
 /** A longer list of VMs is folded. */

@@ -1,11 +1,11 @@
 // The list of networks with the network check, and the page of a network with its VMs.
-import { ActionMenu, Creations } from "../actions.js";
-import { count } from "../format.js";
-import { NetworkChecks } from "../network-check.js";
-import { Age, HostLink, NotFound, State, Text } from "../parts.js";
-import { all, hostName, one } from "../store.js";
-import { Table } from "../table.js";
-import type { Network } from "../types.js";
+import { ActionMenu, Creations } from "../shared/action.js";
+import { count } from "../shared/format.js";
+import { Age, HostLink, NotFound, State, Text } from "../shared/parts.js";
+import { all, hostName, one } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import type { Network } from "../shared/types.js";
+import { NetworkChecks } from "./network-check.js";
 import { Card, Notice, ObjectPage } from "./object.js";
 import { UsedBy } from "./vm-list.js";
 

@@ -1,14 +1,14 @@
 // The layout that the pages of all objects share: a head with the state and the actions, then whatever needs attention, then tabs.
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { type Action, offered, startAction } from "../actions.js";
-import { AlarmList } from "../alarm.js";
-import { alarms, isMuted, pageOf } from "../alarms.js";
-import { Icon } from "../icons.js";
-import { Facts, Tabs } from "../parts.js";
-import { param, place } from "../place.js";
-import { places, sectionOf } from "../places.js";
-import { type ObjectType, type Objects, readOnlyReason } from "../store.js";
+import { type Action, offered, startAction } from "../shared/action.js";
+import { alarms, isMuted, pageOf } from "../shared/alarms.js";
+import { Icon } from "../shared/icons.js";
+import { Facts, Tabs } from "../shared/parts.js";
+import { param, place } from "../shared/place.js";
+import { places, sectionOf } from "../shared/places.js";
+import { type ObjectType, type Objects, readOnlyReason } from "../shared/store.js";
+import { AlarmList } from "./alarm.js";
 
 const MENUS = ["Power", "Protect", "Edit", "More"] as const;
 

@@ -1,23 +1,23 @@
 // The start page: overall health, then alarms, then load and protection, then the inventory.
 import type { ComponentChildren } from "preact";
-import { ActionMenu, Creations } from "../actions.js";
-import { AlarmList } from "../alarm.js";
-import { alarms, isMuted, isShutDown, urgentAlarms } from "../alarms.js";
-import { useList } from "../answer.js";
-import { Charts } from "../charts.js";
-import { bytes, count, minute, now, span } from "../format.js";
-import { Progress } from "../frame.js";
-import { hostColumns } from "../host-parts.js";
-import { Icon, type Shape } from "../icons.js";
-import { lazy } from "../lazy.js";
-import { useCurrent } from "../load.js";
-import { Age, Section, State, Text, UsageBar } from "../parts.js";
-import { all, cluster, hostName, lastMessageAt, link, may } from "../store.js";
-import { Figures, Restarted } from "../summary.js";
-import { Table } from "../table.js";
-import type { HostSummary, Pool, Rebuild, Summary } from "../types.js";
+import { ActionMenu, Creations } from "../shared/action.js";
+import { alarms, isMuted, isShutDown, urgentAlarms } from "../shared/alarms.js";
+import { useList } from "../shared/answer.js";
+import { Charts } from "../shared/charts.js";
+import { bytes, count, minute, now, span } from "../shared/format.js";
+import { Icon, type Shape } from "../shared/icons.js";
+import { lazy } from "../shared/lazy.js";
+import { useCurrent } from "../shared/load.js";
+import { Age, Section, State, Text, UsageBar } from "../shared/parts.js";
+import { all, cluster, hostName, lastMessageAt, link, may } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import type { HostSummary, Pool, Rebuild, Summary } from "../shared/types.js";
+import { AlarmList } from "./alarm.js";
+import { Progress } from "./frame.js";
+import { hostColumns } from "./host-parts.js";
+import { Figures, Restarted } from "./summary.js";
 
-const shutdownView = lazy(() => import("../shutdown.js"));
+const shutdownView = lazy(() => import("../actions/shutdown.js"));
 const setupView = lazy(() => import("./setup.js"));
 
 /** Share of its CPU or memory from which a host counts as saturated. The bars of the load turn red there. */

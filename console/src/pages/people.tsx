@@ -1,12 +1,12 @@
 // The settings tabs that say who has access: users, grants, login providers, tokens, and the list of all credentials.
-import { ActionButtons, Button, Creations } from "../actions.js";
 import { adoptCredential, deleteToken, providerActions, removeGrant, revokeJoinToken, setTotpPolicy, userActions } from "../actions/people.js";
-import { type Answer, useAnswer, useList } from "../answer.js";
-import { time } from "../format.js";
-import { Age, State, Text } from "../parts.js";
-import { roleText } from "../rights.js";
-import { type Column, Table } from "../table.js";
-import type { ApiToken, Credential, Grant, ListedJoinToken, LoginPolicy, LoginProvider, User } from "../types.js";
+import { ActionButtons, Button, Creations } from "../shared/action.js";
+import { type Answer, useAnswer, useList } from "../shared/answer.js";
+import { time } from "../shared/format.js";
+import { Age, State, Text } from "../shared/parts.js";
+import { roleText } from "../shared/rights.js";
+import { type Column, Table } from "../shared/table.js";
+import type { ApiToken, Credential, Grant, ListedJoinToken, LoginPolicy, LoginProvider, User } from "../shared/types.js";
 
 const emptyText = ({ is, wrong }: Answer<unknown>, text: string) => <Text of={wrong?.message ?? (is ? text : "Loading…")} />;
 

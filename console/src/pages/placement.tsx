@@ -1,14 +1,14 @@
 // The placement rules, and the balance of the hosts' memory.
 import { useEffect, useState } from "preact/hooks";
-import { ActionButtons, Creations } from "../actions.js";
 import { balanceActions, migrationActions, ruleActions } from "../actions/placement.js";
-import { useAnswer, useList } from "../answer.js";
-import { bytes } from "../format.js";
-import { LoadBar } from "../load.js";
-import { Facts, Section, State, Text } from "../parts.js";
-import { hostName } from "../store.js";
-import { Table } from "../table.js";
-import type { ClusterSettings, HostMemory, PlacementRule, VmBalance } from "../types.js";
+import { ActionButtons, Creations } from "../shared/action.js";
+import { useAnswer, useList } from "../shared/answer.js";
+import { bytes } from "../shared/format.js";
+import { LoadBar } from "../shared/load.js";
+import { Facts, Section, State, Text } from "../shared/parts.js";
+import { hostName } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import type { ClusterSettings, HostMemory, PlacementRule, VmBalance } from "../shared/types.js";
 
 const REFRESH_MS = 5000;
 

@@ -1,14 +1,14 @@
 // The settings page: notification targets, the certificate, trust, access and the user's own account.
 import type { FunctionComponent } from "preact";
-import { Creations } from "../actions.js";
-import { useAnswer } from "../answer.js";
-import { callApi, objectPath } from "../api.js";
-import { type Field, showError, note, openDialog } from "../dialog.js";
-import { SeverityMark, Tabs } from "../parts.js";
-import { param } from "../place.js";
-import { may } from "../store.js";
-import { Table } from "../table.js";
-import type { AlarmTarget } from "../types.js";
+import { Creations } from "../shared/action.js";
+import { useAnswer } from "../shared/answer.js";
+import { callApi, objectPath } from "../shared/api.js";
+import { type Field, showError, note, openDialog } from "../shared/dialog.js";
+import { SeverityMark, Tabs } from "../shared/parts.js";
+import { param } from "../shared/place.js";
+import { may } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import type { AlarmTarget } from "../shared/types.js";
 import { Account } from "./account.js";
 import { Certificate } from "./certificate.js";
 import { Credentials, Grants, JoinTokens, Providers, Tokens, Users } from "./people.js";

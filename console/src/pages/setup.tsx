@@ -1,11 +1,11 @@
 // The steps that remain until a new cluster is ready for use. Only admins see them, on the overview.
 import { useState } from "preact/hooks";
-import { Button, creations, startAction } from "../actions.js";
-import { useAnswer } from "../answer.js";
-import { openDialog } from "../dialog.js";
-import { Section, State } from "../parts.js";
-import { all, cluster } from "../store.js";
-import type { TestReport } from "../types.js";
+import { Button, creations, startAction } from "../shared/action.js";
+import { useAnswer } from "../shared/answer.js";
+import { openDialog } from "../shared/dialog.js";
+import { Section, State } from "../shared/parts.js";
+import { all, cluster } from "../shared/store.js";
+import type { TestReport } from "../shared/types.js";
 
 interface Step {
   title: string;

@@ -1,10 +1,10 @@
 // The tasks page: running and finished tasks.
-import { Buttons, BulkActions } from "../actions.js";
-import { span } from "../format.js";
-import { Progress } from "../frame.js";
-import { Age, State, Text, outcome } from "../parts.js";
-import { all, hostName } from "../store.js";
-import { Table } from "../table.js";
+import { Buttons, BulkActions } from "../shared/action.js";
+import { span } from "../shared/format.js";
+import { Age, State, Text, outcome } from "../shared/parts.js";
+import { all, hostName } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import { Progress } from "./frame.js";
 
 export const Tasks = () => (
   <Table title="Tasks" rows={all("task")} id={(task) => task.id} sort="-id" empty="No tasks yet." texts

@@ -1,8 +1,8 @@
 // The settings tab with the fingerprints of the authority and the hosts.
-import { useAnswer } from "../answer.js";
-import { Age, Facts, Section, State, Text } from "../parts.js";
-import { Table } from "../table.js";
-import type { TrustStatus } from "../types.js";
+import { useAnswer } from "../shared/answer.js";
+import { Age, Facts, Section, State, Text } from "../shared/parts.js";
+import { Table } from "../shared/table.js";
+import type { TrustStatus } from "../shared/types.js";
 
 /** Groups the digits, so that they are easy to compare and the line can wrap. */
 const grouped = (hash?: string | null) => hash?.match(/.{8}/g)?.join(" ") ?? "none";

@@ -1,19 +1,19 @@
 // The hardware tab of a VM's page: its disks, its interfaces and its settings. Each has its own button for a change.
 import type { ComponentChildren } from "preact";
-import { type Action, Buttons, offered, startAction } from "../actions.js";
+import { startOrderFacts } from "../actions/start-order.js";
+import { busField, modelField, settingFacts } from "../actions/vm-settings.js";
 import { changeSettings } from "../actions/vms.js";
 import { resize } from "../actions/volumes.js";
-import { Refused, callApi, objectPath, objectSegment } from "../api.js";
-import { openDialog } from "../dialog.js";
-import { bytes } from "../format.js";
-import { Icon } from "../icons.js";
-import { Section, State } from "../parts.js";
-import { mayOn, permits } from "../rights.js";
-import { startOrderFacts } from "../start-order.js";
-import { all, readOnlyReason, may, one } from "../store.js";
-import { Table } from "../table.js";
-import type { Allowance, Vm, VmDisk, VmInterface, VmSettings } from "../types.js";
-import { busField, modelField, settingFacts } from "../vm-settings.js";
+import { type Action, Buttons, offered, startAction } from "../shared/action.js";
+import { Refused, objectPath, objectSegment } from "../shared/api.js";
+import { openDialog } from "../shared/dialog.js";
+import { bytes } from "../shared/format.js";
+import { Icon } from "../shared/icons.js";
+import { Section, State } from "../shared/parts.js";
+import { mayOn, permits } from "../shared/rights.js";
+import { all, readOnlyReason, may, one } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import type { Allowance, Vm, VmDisk, VmInterface, VmSettings } from "../shared/types.js";
 import { Card, unlessReadOnly } from "./object.js";
 
 /** Shows a value. It is a button that starts `action`, if the user may change it. */

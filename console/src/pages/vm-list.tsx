@@ -1,15 +1,15 @@
 // The list of VMs, with their load and their backups.
 import { useMemo } from "preact/hooks";
-import { ActionMenu, Creations, SelectedVms } from "../actions.js";
 import { BatchButtons, BatchProgress } from "../actions/vm-batch.js";
-import { bytes, now, roughSpan, time } from "../format.js";
-import { Icon } from "../icons.js";
-import { BACKUP_TONES, Unknown, useCurrent } from "../load.js";
-import { Section, State, Text, HostLink } from "../parts.js";
-import { param } from "../place.js";
-import { all, hostName, one, may } from "../store.js";
-import { type Column, type Grouping, Table } from "../table.js";
-import type { Vm, VmSummaries, VmSummary } from "../types.js";
+import { ActionMenu, Creations, SelectedVms } from "../shared/action.js";
+import { bytes, now, roughSpan, time } from "../shared/format.js";
+import { Icon } from "../shared/icons.js";
+import { BACKUP_TONES, Unknown, useCurrent } from "../shared/load.js";
+import { Section, State, Text, HostLink } from "../shared/parts.js";
+import { param } from "../shared/place.js";
+import { all, hostName, one, may } from "../shared/store.js";
+import { type Column, type Grouping, Table } from "../shared/table.js";
+import type { Vm, VmSummaries, VmSummary } from "../shared/types.js";
 
 const addresses = (vm: Vm) => vm.interfaces.flatMap((one) => one.addresses);
 const tags = (vm: Vm) => vm.tags ?? [];

@@ -1,19 +1,19 @@
 // The first tab of a VM's page: its screen, its addresses, its load, and what protects it.
 import { computed } from "@preact/signals";
 import type { ComponentChildren } from "preact";
-import { startAction } from "../actions.js";
 import { openScreen } from "../actions/vms.js";
-import { useAnswer } from "../answer.js";
-import { identity } from "../api.js";
-import { Charts } from "../charts.js";
-import { bytes, count, now, time } from "../format.js";
-import { BACKUP_TONES, LoadBar, Unknown, useCurrent } from "../load.js";
-import { Age, Facts, HostLink, State, Text } from "../parts.js";
-import { permits } from "../rights.js";
-import { Origin } from "../snapshots.js";
-import { hostName, link, may, one } from "../store.js";
-import type { HaStatus, Protection, Thumbnail, Vm, VmSummaries, VmSummary } from "../types.js";
+import { startAction } from "../shared/action.js";
+import { useAnswer } from "../shared/answer.js";
+import { identity } from "../shared/api.js";
+import { Charts } from "../shared/charts.js";
+import { bytes, count, now, time } from "../shared/format.js";
+import { BACKUP_TONES, LoadBar, Unknown, useCurrent } from "../shared/load.js";
+import { Age, Facts, HostLink, State, Text } from "../shared/parts.js";
+import { permits } from "../shared/rights.js";
+import { hostName, link, may, one } from "../shared/store.js";
+import type { HaStatus, Protection, Thumbnail, Vm, VmSummaries, VmSummary } from "../shared/types.js";
 import { Card } from "./object.js";
+import { Origin } from "./snapshots.js";
 
 const PICTURE_INTERVAL_MS = 15_000;
 /** A number that changes when the next picture is due. It stands still while the browser's tab is hidden. */

@@ -1,13 +1,13 @@
 // The detail page of a VM.
-import { ActionButtons, Buttons } from "../actions.js";
+import { pendingText } from "../actions/vm-settings.js";
 import { restart } from "../actions/vms.js";
-import { History } from "../history.js";
-import { NotFound, State, Text } from "../parts.js";
-import { BackupSummary, Snapshots } from "../snapshots.js";
-import { hostName, one } from "../store.js";
-import type { Vm } from "../types.js";
-import { pendingText } from "../vm-settings.js";
+import { ActionButtons, Buttons } from "../shared/action.js";
+import { NotFound, State, Text } from "../shared/parts.js";
+import { hostName, one } from "../shared/store.js";
+import type { Vm } from "../shared/types.js";
+import { History } from "./history.js";
 import { Notice, ObjectPage } from "./object.js";
+import { BackupSummary, Snapshots } from "./snapshots.js";
 import { VmHardwareTab } from "./vm-hardware.js";
 import { VmSummaryTab } from "./vm-summary.js";
 

@@ -1,16 +1,16 @@
 // The list of volumes, and the detail page of a volume with its copies and clients.
-import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
 import { ownerOf } from "../actions/shared.js";
-import { useAnswer } from "../answer.js";
-import { Charts } from "../charts.js";
-import { bytes } from "../format.js";
-import { History } from "../history.js";
-import { Age, NotFound, Section, State } from "../parts.js";
-import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
-import { all, cluster, hostName, one, may, type Objects } from "../store.js";
-import { Table } from "../table.js";
-import type { RollbackState, SegmentCopy, VolumeDetail } from "../types.js";
+import { Buttons, Creations, BulkActions, ActionMenu } from "../shared/action.js";
+import { useAnswer } from "../shared/answer.js";
+import { Charts } from "../shared/charts.js";
+import { bytes } from "../shared/format.js";
+import { Age, NotFound, Section, State } from "../shared/parts.js";
+import { all, cluster, hostName, one, may, type Objects } from "../shared/store.js";
+import { Table } from "../shared/table.js";
+import type { RollbackState, SegmentCopy, VolumeDetail } from "../shared/types.js";
+import { History } from "./history.js";
 import { Card, Notice, ObjectPage } from "./object.js";
+import { BackupSummary, Origin, Snapshots } from "./snapshots.js";
 
 /** Maps each volume to its VM or image, so that a list needs only one pass. */
 function owners(): Map<string, string> {

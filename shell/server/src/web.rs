@@ -126,7 +126,7 @@ mod tests {
         };
         let all = size(&|_| true) + PAGE.len();
         let first = size(&is_loaded_initially) + PAGE.len();
-        assert!(is_loaded_initially("dist/table.js") && !is_loaded_initially("dist/actions/vms.js"));
+        assert!(is_loaded_initially("dist/shared/table.js") && !is_loaded_initially("dist/actions/vms.js"));
         assert!(all < 600_000, "{all} bytes in the daemon");
         assert!(first < 100_000, "{first} bytes before the first view");
     }

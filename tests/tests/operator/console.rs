@@ -232,7 +232,7 @@ fn pretend_load(browser: &mut Browser, cpu_percent: u8) {
             for (const host of summary.hosts) host.live = {{load: {{cpu_percent: {cpu_percent}, memory_used: 0}}}};
             return Response.json(summary);
         }};
-        import(new URL('api.js', document.querySelector('script[src]').src)).then((api) => api.changed.value++)"
+        import(new URL('shared/api.js', document.querySelector('script[src]').src)).then((api) => api.changed.value++)"
     ));
 }
 

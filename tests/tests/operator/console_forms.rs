@@ -52,7 +52,7 @@ fn holdfast_accepts_every_command_that_a_form_can_show() {
         let (request, expected) = example.split_once(" => ").unwrap_or((example, ""));
         let parts: Vec<_> = request.splitn(3, ' ').collect();
         let call = format!("it.commandOf([{:?}, {:?}, {}])", parts[0], parts[1], parts.get(2).unwrap_or(&""));
-        let command = with_module(&mut browser, "command.js", &call);
+        let command = with_module(&mut browser, "shared/command.js", &call);
         let line = command["line"].as_str().unwrap_or("none");
         let is_expected = if expected.is_empty() { line != "none" } else { line == expected };
         if !is_expected || line.contains("SECRET") {
@@ -79,7 +79,7 @@ fn holdfast_accepts_every_command_that_a_form_can_show() {
         }
     }
 
-    let patterns = with_module(&mut browser, "command-table.js", "Object.values(it.COMMANDS).flat()");
+    let patterns = with_module(&mut browser, "shared/command-table.js", "Object.values(it.COMMANDS).flat()");
     for pattern in patterns.as_array().expect("a list").iter().filter_map(Value::as_str) {
         let untried = options(pattern).chain([pattern.to_owned()]).filter(|part| !used.contains(part));
         faults.extend(untried.map(|part| format!("no example uses {part}")));

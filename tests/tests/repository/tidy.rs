@@ -630,6 +630,46 @@ fn every_dependency_may_be_shipped_and_comes_from_the_registry() {
     assert_no_violations("dependencies that deny.toml does not allow", broken);
 }
 
+/// Imports of types and lazy imports count for the layers. They form no circle, because they do not run when a file loads.
+#[test]
+fn the_consoles_files_import_only_downwards() {
+    let source = root().join("console/src").canonicalize().expect("the folder exists");
+    let layer = |module: &str| match module.split('/').next() {
+        Some("shared") => 0,
+        Some("actions") => 1,
+        Some("pages" | "machine") => 2,
+        _ if module == "main" => 3,
+        _ => panic!("{module} is in no layer (console/README.md)"),
+    };
+
+    let mut files = Vec::new();
+    paths_below(&source, &mut files);
+    let mut loads = std::collections::BTreeMap::<String, Vec<String>>::new();
+    for file in files {
+        let relative = file.strip_prefix(&source).expect("it lies there").to_string_lossy();
+        let module = relative.split('.').next().expect("it has a name");
+        let folder = module.rsplit_once('/').map_or(String::new(), |(folder, _)| format!("{folder}/"));
+        let loaded = loads.entry(module.into()).or_default();
+
+        for line in std::fs::read_to_string(&file).expect("it is text").lines() {
+            for path in line.split('"').filter_map(|part| part.strip_suffix(".js")) {
+                let in_folder = path.strip_prefix("./").map(|name| format!("{folder}{name}"));
+                let Some(other) = in_folder.or(path.strip_prefix("../").map(String::from)) else { continue };
+                assert!(layer(&other) <= layer(module), "{module} imports {other} from a higher layer");
+                if !line.starts_with("import type") && !line.contains("import(") {
+                    loaded.push(other);
+                }
+            }
+        }
+    }
+
+    // Remove the files whose imports are all gone. The rest is in a circle, or depends on one.
+    while let Some(leaf) = loads.iter().find(|(_, all)| !all.iter().any(|it| loads.contains_key(it))) {
+        loads.remove(&leaf.0.clone());
+    }
+    assert!(loads.is_empty(), "some of these files import each other in a circle: {:?}", loads.keys());
+}
+
 #[test]
 fn the_console_is_compiled_of_the_sources_beside_it() {
     let console = root().join("console");

@@ -1,0 +1,67 @@
+import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
+// The command palette, which finds any page, object or action by a few letters. An object's menu is the palette limited to that object.
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { creations, doable, offered, palette, startAction } from "../shared/action.js";
+import { Icon } from "../shared/icons.js";
+import { go } from "../shared/place.js";
+import { mayOpen, places } from "../shared/places.js";
+import { all, readOnlyReason, may, hostName } from "../shared/store.js";
+/** The icon, display name and page for each kind of object. */
+const THINGS = [
+    { type: "host", icon: "hosts", named: (it) => [it.name, `/hosts/${it.id}`] },
+    { type: "vm", icon: "vms", named: (it) => [it.name, `/vms/${it.name}`] },
+    { type: "volume", icon: "volumes", named: (it) => [it.name, `/volumes/${it.name}`] },
+    { type: "alarm", icon: "alarms", named: (it) => [it.summary, "/alarms"] },
+    { type: "disk", icon: "hosts", named: (it) => [`disk ${it.path} of ${hostName(it.host)}`, `/hosts/${it.host}`] },
+    { type: "pool", icon: "volumes", named: (it) => [`pool ${it.name}`, "/"] },
+    { type: "network", icon: "networks", named: (it) => [`network ${it.name}`, `/networks/${it.name}`] },
+    { type: "image", icon: "images", named: (it) => [`image ${it.name}`, `/images/${it.name}`] },
+];
+function everything() {
+    const items = places().map(({ path, name, icon }) => ({ icon, text: name, run: () => go(path) }));
+    for (const action of readOnlyReason.value ? [] : (creations() ?? []).filter((it) => it.fits?.() ?? true)) {
+        if (may(action.role))
+            items.push({ icon: "more", text: action.label, run: () => startAction(action, undefined) });
+    }
+    const deeds = [];
+    for (const { type, icon, named } of THINGS) {
+        for (const it of all(type)) {
+            const [name, page] = named(it);
+            if (mayOpen(page))
+                items.push({ icon, text: name, run: () => go(page) });
+            deeds.push(...doable(offered(type, it), it, `${name}: `));
+        }
+    }
+    return [...items, ...deeds];
+}
+/** Maximum number of search results shown. An object's menu is always complete. */
+const SHOWN = 12;
+export function Palette() {
+    const open = palette.value;
+    return open ? _jsx(Opened, { menu: open }) : null;
+}
+function Opened({ menu }) {
+    const box = useRef(null);
+    const [words, setWords] = useState("");
+    const [at, setAt] = useState(0);
+    const items = useMemo(() => (menu === "all" ? everything() : menu.items), [creations()]);
+    useEffect(() => box.current?.showModal(), []);
+    const wanted = words.toLowerCase().split(/\s+/).filter(Boolean);
+    const found = items.filter(({ text }) => wanted.every((word) => text.toLowerCase().includes(word))).slice(0, menu === "all" ? SHOWN : undefined);
+    const choose = (item) => {
+        palette.value = undefined;
+        item?.run();
+    };
+    const press = (event) => {
+        const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+        if (step)
+            setAt((at + step + found.length) % Math.max(1, found.length));
+        else if (event.key === "Enter")
+            choose(found[at]);
+        else
+            return;
+        event.preventDefault();
+    };
+    const name = menu === "all" ? "Search pages and actions" : menu.name;
+    return (_jsxs("dialog", { ref: box, class: "palette", "aria-label": name, onClose: () => (palette.value = undefined), onClick: (event) => event.target === box.current && box.current?.close(), children: [_jsx("input", { role: "combobox", "aria-expanded": "true", "aria-controls": "found", "aria-activedescendant": `found-${at}`, "aria-label": name, autofocus: true, placeholder: menu === "all" ? "Search for a host, VM, volume or action" : menu.name, value: words, onKeyDown: press, onInput: (event) => (setWords(event.currentTarget.value), setAt(0)) }), _jsxs("ul", { id: "found", role: "listbox", "aria-label": "Found", children: [found.map((item, index) => (_jsxs("li", { id: `found-${index}`, role: "option", "aria-selected": index === at, onClick: () => choose(item), onMouseMove: () => setAt(index), children: [_jsx(Icon, { of: item.icon }), item.text] }, item.text))), found.length === 0 && _jsx("li", { class: "dim", role: "option", "aria-selected": "false", children: "Nothing matches." })] })] }));
+}
