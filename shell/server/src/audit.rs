@@ -40,6 +40,8 @@ const UNLOGGED_QUERIES: &[&str] = &[
     "/v1/users",
     "/v1/users/{user}",
     "/v1/vms/{vm}/cloud-init",
+    // An open page asks four times a minute, which would displace the rest of the log.
+    "/v1/vms/{vm}/thumbnail",
 ];
 /// Maximum length of a path parameter that is logged whole. Every name fits, and no token does.
 const MAX_PARAMETER_BYTES: usize = 63;

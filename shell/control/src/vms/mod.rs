@@ -67,6 +67,7 @@ pub struct LocalVms {
     changed: Notify,
     bridges: Arc<Bridges>,
     migrations: migration::Migrations,
+    thumbnail_turn: Arc<tokio::sync::Mutex<()>>,
     renewals: watch::Sender<bool>,
     /// Signal that begins the next renewal of the leases at once.
     renew_now: Notify,

@@ -19,6 +19,8 @@ const MAX_SIDE: usize = 480;
 /// Bytes of a pixel: red, green and blue.
 const CHANNELS: usize = 3;
 const DUMP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time after which a QEMU that hangs no longer holds up the pictures of the others.
+const LONGEST_TURN: Duration = Duration::from_secs(10);
 
 host_requests! {
     /// Requests a small picture of the screen of a local VM.
@@ -32,10 +34,18 @@ pub(crate) async fn take(vms: &LocalVms, process: ProcessId) -> Result<Thumbnail
         return Err(NO_ANSWER.into());
     }
 
-    let dump = timeout(DUMP_TIMEOUT, qemu.raw_screen()).await.map_err(|_| NO_ANSWER)?;
-    let dump = dump.map_err(|error| error.to_string())?;
+    // A guest chooses the size of its dump, so the host takes one at a time. That one ends even if its caller has left.
+    let turn = timeout(DUMP_TIMEOUT, vms.thumbnail_turn.clone().lock_owned()).await;
+    let turn = turn.map_err(|_| "the host is busy with other pictures")?;
+    let work = tokio::spawn(async move {
+        let _turn = turn;
+        let dump = timeout(LONGEST_TURN, qemu.raw_screen()).await.map_err(|_| NO_ANSWER)?;
+        let dump = dump.map_err(|error| error.to_string())?;
+        Ok::<_, String>(blocking(move || Picture::from_ppm(&dump)?.thumbnail()).await)
+    });
 
-    let png = blocking(move || Picture::from_ppm(&dump)?.thumbnail()).await;
+    let png = timeout(DUMP_TIMEOUT, work).await.map_err(|_| "the picture has taken too long")?;
+    let png = png.map_err(|error| error.to_string())??;
     Ok(Thumbnail { base64: STANDARD.encode(png.ok_or("the VM's QEMU has written no valid picture")?) })
 }
 
