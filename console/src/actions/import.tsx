@@ -96,11 +96,13 @@ export const openImport = (old: ImportVms = {}) =>
   openDialog({
     title: "Import VMs", about: "You see what was found before anything is imported. The source is never changed.",
     fields: fields(old), verb: "Continue",
-    equivalent: ({ file, ...values }) => ["POST", "/import-plans", requestOf({ ...values, source: (file as File).name || values.source }, old)],
+    // No command uploads a file, and none matches a request with an upload.
+    equivalent: ({ file, ...values }) => ["POST", "/import-plans", { upload: (file as File).name || undefined, ...requestOf(values, old) }],
     act: ({ file, ...values }) => {
       const request = requestOf(values, old);
-      if ((file as File).name) return uploadAndCheck(file as File, request);
-      if (!request.source) throw new Error("Name a source, or choose an OVA to upload.");
+      const ova = file as File;
+      if (!ova.name === !request.source) throw new Error("Either name a source, or choose an OVA to upload.");
+      if (!request.source) return uploadAndCheck(ova, request);
       return request.source.startsWith("esxi://") ? openLogin(request) : checkImport(request);
     },
   });

@@ -3,7 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import { Button } from "../shared/action.js";
 import { useAnswer } from "../shared/answer.js";
 import { Refused, allPages, callApi, identity } from "../shared/api.js";
-import { type Question, type Values, openDialog, showError } from "../shared/dialog.js";
+import { type Question, type Values, note, openDialog, showError } from "../shared/dialog.js";
 import { count, now, splitNames } from "../shared/format.js";
 import { State, Text } from "../shared/parts.js";
 import { type Needs, permits } from "../shared/rights.js";
@@ -101,8 +101,14 @@ const titleOf = (work: VmWork) => ("tag" in work ? "Tags" : "migrate" in work ? 
 /** Fetches the user's batch, and does so at intervals while it runs. */
 function useBatch() {
   const [isRunning, setRunning] = useState(false);
-  const batch = useAnswer<OwnVmBatch>("/vm-batch", isRunning && Math.floor(now.value / POLL_MS)).is?.batch;
-  useEffect(() => setRunning(!!batch && !hasEnded(batch)), [batch]);
+  const answer = useAnswer<OwnVmBatch>("/vm-batch", isRunning && Math.floor(now.value / POLL_MS)).is;
+  const batch = answer?.batch;
+  useEffect(() => {
+    // A request that fails says nothing about the batch.
+    if (!answer) return;
+    if (isRunning && !batch) note("The host has restarted, so the work for the remaining VMs was not done. Select them again.", "critical");
+    setRunning(!!batch && !hasEnded(batch));
+  }, [answer]);
   return batch;
 }
 

@@ -83,7 +83,7 @@ function Copies({ vm }: { vm: Vm }) {
 
   const worst = volumes.find(({ health }) => health === "stalled") ?? volumes.find(({ health }) => health !== "healthy");
   const copies = Math.min(...volumes.map((volume) => volume.copies));
-  return <><State of={worst?.health ?? "healthy"} /><small>{copies === 1 ? "Only one copy." : `${copies} copies.`}</small></>;
+  return <><State of={worst?.health ?? "healthy"} /><small>{copies === 1 ? "Only one copy." : worst ? `Meant to have ${copies} copies.` : `${copies} copies.`}</small></>;
 }
 
 function lastStop({ ended }: Vm) {
@@ -108,7 +108,7 @@ export function VmSummaryTab({ vm }: { vm: Vm }) {
         <Card title="Now" of={[
           ["Addresses", <Addresses vm={vm} />],
           ["CPU", usage(<LoadBar percent={load?.cpu_percent} label="CPU in use" />, count(vm.cpus, "CPU"))],
-          ["Memory", usage(memory, bytes(vm.memory))],
+          ["Memory", usage(memory, `${bytes(vm.memory)}, with its caches and QEMU`)],
           ["Disks", diskSizes && <a href={`/vms/${vm.name}?tab=hardware`}>{diskSizes}</a>],
           ["Host", vm.host && <HostLink id={vm.host} />],
           ["Started", vm.started_ms && <Age at={vm.started_ms} />],

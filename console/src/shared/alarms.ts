@@ -37,8 +37,14 @@ export function causeOf(alarm: Alarm): Alarm | undefined {
   return cause && (causeOf(cause) ?? cause);
 }
 
-/** Alarms that need attention: neither muted nor informational, nor the effect of another alarm. */
-export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info" && !causeOf(alarm)));
+/** Returns true if another alarm stands for this one. A muted cause does not stand for a critical effect. */
+function isCovered(alarm: Alarm) {
+  const cause = causeOf(alarm);
+  return !!cause && !(isMuted(cause) && alarm.severity === "critical");
+}
+
+/** Alarms that need attention: neither muted nor informational, nor covered by their cause. */
+export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info" && !isCovered(alarm)));
 
 const impacts = signal<Record<string, string>>({});
 

@@ -363,7 +363,11 @@ pub fn unplaced_problems(map: &ClusterMap, unplaced: &[Unplaced]) -> Vec<Problem
     let may_return =
         |copy: &&Unplaced| matches!(copy.reason, ReplacementReason::Away | ReplacementReason::Silent);
     let state = if gone.iter().any(may_return) { "unavailable" } else { "lost" };
-    let bring_back = if gone.iter().all(may_return) { "bring back the host or the disk, or " } else { "" };
+    // The caller adds the advice about a host that is absent.
+    let is_host_absent =
+        |it: &&Unplaced| map.hosts.get(&it.copy.host).is_some_and(|host| !host.state.is_responsive());
+    let names_return = gone.iter().all(may_return) && !gone.iter().any(is_host_absent);
+    let bring_back = if names_return { "bring back the host or the disk, or " } else { "" };
     match gone.len() {
         0 => {}
         1 => add(format!("1 {state} copy has no disk to be rebuilt on"), &gone, bring_back),

@@ -123,6 +123,10 @@ impl<'a> Described<'a> {
         }
         let what = match self.content(&disks).await? {
             Some(content) if content == origin.content => return Ok(Some(name)),
+            // Each upload is a new file.
+            Some(_) if self.source.request.upload.is_some() => {
+                format!("it was imported as {name} from an earlier upload")
+            }
             Some(_) => format!("its disks or interfaces have changed since it was imported as {name}"),
             None => format!("it was imported as {name}, and its block devices may have changed since"),
         };

@@ -169,6 +169,9 @@ impl Context {
         loop {
             let Some(vm) = batch.lock().begin_next() else { return };
             let outcome = Box::pin(self.follow_up().work_on(&vm, work.clone())).await;
+            if let Err(error) = &outcome {
+                tracing::warn!(vm = vm.name, error = error.message, "a step of a batch has failed");
+            }
             batch.lock().record(vm.name, outcome);
         }
     }
