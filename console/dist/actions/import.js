@@ -90,13 +90,15 @@ function requestOf({ memory, datastores, ...values }, old) {
 export const openImport = (old = {}) => openDialog({
     title: "Import VMs", about: "You see what was found before anything is imported. The source is never changed.",
     fields: fields(old), verb: "Continue",
-    equivalent: ({ file, ...values }) => ["POST", "/import-plans", requestOf({ ...values, source: file.name || values.source }, old)],
+    // No command uploads a file, and none matches a request with an upload.
+    equivalent: ({ file, ...values }) => ["POST", "/import-plans", { upload: file.name || undefined, ...requestOf(values, old) }],
     act: ({ file, ...values }) => {
         const request = requestOf(values, old);
-        if (file.name)
-            return uploadAndCheck(file, request);
+        const ova = file;
+        if (!ova.name === !request.source)
+            throw new Error("Either name a source, or choose an OVA to upload.");
         if (!request.source)
-            throw new Error("Name a source, or choose an OVA to upload.");
+            return uploadAndCheck(ova, request);
         return request.source.startsWith("esxi://") ? openLogin(request) : checkImport(request);
     },
 });

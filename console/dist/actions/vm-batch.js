@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { Button } from "../shared/action.js";
 import { useAnswer } from "../shared/answer.js";
 import { Refused, allPages, callApi, identity } from "../shared/api.js";
-import { openDialog, showError } from "../shared/dialog.js";
+import { note, openDialog, showError } from "../shared/dialog.js";
 import { count, now, splitNames } from "../shared/format.js";
 import { State, Text } from "../shared/parts.js";
 import { permits } from "../shared/rights.js";
@@ -81,8 +81,16 @@ const titleOf = (work) => ("tag" in work ? "Tags" : "migrate" in work ? "Migrati
 /** Fetches the user's batch, and does so at intervals while it runs. */
 function useBatch() {
     const [isRunning, setRunning] = useState(false);
-    const batch = useAnswer("/vm-batch", isRunning && Math.floor(now.value / POLL_MS)).is?.batch;
-    useEffect(() => setRunning(!!batch && !hasEnded(batch)), [batch]);
+    const answer = useAnswer("/vm-batch", isRunning && Math.floor(now.value / POLL_MS)).is;
+    const batch = answer?.batch;
+    useEffect(() => {
+        // A request that fails says nothing about the batch.
+        if (!answer)
+            return;
+        if (isRunning && !batch)
+            note("The host no longer knows the queued work, as after a restart. Check which VMs it has not reached.", "critical");
+        setRunning(!!batch && !hasEnded(batch));
+    }, [answer]);
     return batch;
 }
 /** Shows the progress of the user's batch, and the reason for each VM that has failed. It stays until the user closes it. */

@@ -46,17 +46,20 @@ function verdict(summary) {
     const critical = urgentAlarms.value.filter((alarm) => alarm.severity === "critical").length;
     if (critical)
         return ["critical", `${count(critical, "alarm needs", "alarms need")} attention now`, served];
-    if (urgentAlarms.value.length)
-        return ["warning", `${count(urgentAlarms.value.length, "alarm needs", "alarms need")} attention within days`, served];
-    const muted = alarms.value.filter(isMuted).length;
-    const details = muted ? `${served}; ${muted} muted` : served;
     const found = summary ? concerns(summary) : [];
     const separator = (at) => (at === 0 ? "" : at === found.length - 1 ? " and " : ", ");
+    const listed = found.map((concern, at) => _jsxs(_Fragment, { children: [separator(at), concern] }));
+    if (urgentAlarms.value.length) {
+        const needs = `${count(urgentAlarms.value.length, "alarm needs", "alarms need")} attention within days`;
+        return ["warning", _jsxs(_Fragment, { children: [needs, found.length > 0 && _jsxs(_Fragment, { children: ["; ", listed] })] }), served];
+    }
+    const muted = alarms.value.filter(isMuted).length;
+    const details = muted ? `${served}; ${muted} muted` : served;
     if (found.length)
-        return ["info", _jsxs(_Fragment, { children: ["No urgent alarms, but ", found.map((concern, at) => _jsxs(_Fragment, { children: [separator(at), concern] }))] }), details];
+        return ["info", _jsxs(_Fragment, { children: ["No urgent alarms, but ", listed] }), details];
     if (!summary?.total)
         return ["unknown", "No urgent alarms", details];
-    return ["ok", health === "healthy" ? "All is well" : "No urgent alarms", details];
+    return health === "healthy" ? ["ok", "All is well", details] : ["info", "No urgent alarms", details];
 }
 function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting }) {
     if (left)

@@ -47,7 +47,7 @@ function useColumns() {
         },
         { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && _jsx(HostLink, { id: vm.host }), short: true },
         { title: "CPU", by: (vm) => load(vm)?.cpu_percent ?? -1, show: (vm) => use(vm, load(vm) && `${load(vm).cpu_percent} %`, vm.cpus), right: true, wide: true },
-        { title: "Memory", by: (vm) => load(vm)?.memory_used ?? -1, show: (vm) => use(vm, load(vm) && bytes(load(vm).memory_used), bytes(vm.memory)), right: true, wide: true },
+        { title: "Memory", by: (vm) => load(vm)?.memory_used ?? -1, show: (vm) => use(vm, load(vm) && bytes(Math.min(load(vm).memory_used, vm.memory)), bytes(vm.memory)), right: true, wide: true },
         { title: "Uptime", by: (vm) => -(upSince(vm) ?? Number.MAX_SAFE_INTEGER), show: (vm) => upSince(vm) && _jsx(Since, { at: upSince(vm) }), right: true, wide: true },
         {
             title: "Addresses", by: (vm) => addresses(vm).join(" "), wide: true, rare: true, short: true,

@@ -64,7 +64,7 @@ function Copies({ vm }) {
         return _jsx("span", { class: "dim", children: "no disks" });
     const worst = volumes.find(({ health }) => health === "stalled") ?? volumes.find(({ health }) => health !== "healthy");
     const copies = Math.min(...volumes.map((volume) => volume.copies));
-    return _jsxs(_Fragment, { children: [_jsx(State, { of: worst?.health ?? "healthy" }), _jsx("small", { children: copies === 1 ? "Only one copy." : `${copies} copies.` })] });
+    return _jsxs(_Fragment, { children: [_jsx(State, { of: worst?.health ?? "healthy" }), _jsx("small", { children: copies === 1 ? "Only one copy." : worst ? `Meant to have ${copies} copies.` : `${copies} copies.` })] });
 }
 function lastStop({ ended }) {
     if (!ended)
@@ -83,7 +83,7 @@ export function VmSummaryTab({ vm }) {
     return (_jsxs(_Fragment, { children: [_jsxs("div", { class: "cards", children: [permits(openScreen, vm) && _jsx(Screen, { vm: vm }), _jsx(Card, { title: "Now", of: [
                             ["Addresses", _jsx(Addresses, { vm: vm })],
                             ["CPU", usage(_jsx(LoadBar, { percent: load?.cpu_percent, label: "CPU in use" }), count(vm.cpus, "CPU"))],
-                            ["Memory", usage(memory, bytes(vm.memory))],
+                            ["Memory", usage(memory, `${bytes(vm.memory)}, with its caches and QEMU`)],
                             ["Disks", diskSizes && _jsx("a", { href: `/vms/${vm.name}?tab=hardware`, children: diskSizes })],
                             ["Host", vm.host && _jsx(HostLink, { id: vm.host })],
                             ["Started", vm.started_ms && _jsx(Age, { at: vm.started_ms })],

@@ -28,8 +28,13 @@ export function causeOf(alarm) {
     const cause = causes.value.get(alarm);
     return cause && (causeOf(cause) ?? cause);
 }
-/** Alarms that need attention: neither muted nor informational, nor the effect of another alarm. */
-export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info" && !causeOf(alarm)));
+/** Returns true if another alarm stands for this one. A muted cause does not stand for a critical effect. */
+function isCovered(alarm) {
+    const cause = causeOf(alarm);
+    return !!cause && !(isMuted(cause) && alarm.severity === "critical");
+}
+/** Alarms that need attention: neither muted nor informational, nor covered by their cause. */
+export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info" && !isCovered(alarm)));
 const impacts = signal({});
 /** Returns an alarm's impact on VMs and data. Falls back to the host's help page for the alarm code. */
 export function impact(alarm) {

@@ -106,7 +106,7 @@ function useBatch() {
   useEffect(() => {
     // A request that fails says nothing about the batch.
     if (!answer) return;
-    if (isRunning && !batch) note("The host has restarted, so the work for the remaining VMs was not done. Select them again.", "critical");
+    if (isRunning && !batch) note("The host no longer knows the queued work, as after a restart. Check which VMs it has not reached.", "critical");
     setRunning(!!batch && !hasEnded(batch));
   }, [answer]);
   return batch;
