@@ -470,6 +470,10 @@ fn the_summary_of_a_vm_fits_the_window_and_shows_its_screen_only_to_operators() 
         true
     );
     assert!(cluster.events("screen-opened").is_empty(), "a look at the page is no session");
+    assert!(
+        !cluster.run(1, "events --last 1000").contains("thumbnail was answered"),
+        "pictures would fill the log"
+    );
 
     click(&mut browser, "header.page", "Power");
     let dangerous =
