@@ -4,22 +4,27 @@ import { openDialog } from "../shared/dialog.js";
 import { Icon } from "../shared/icons.js";
 import { domainNames } from "../shared/names.js";
 import { Text } from "../shared/parts.js";
-import { hostName } from "../shared/store.js";
+import { go } from "../shared/place.js";
+import { all, hostName } from "../shared/store.js";
 import { giveUp, leavePage } from "./shared.js";
 const hostPath = (host) => objectPath("hosts", host);
 /** Lists the VMs that maintenance evacuates, with their destinations. */
-const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses_majority, warnings }) => (_jsxs(_Fragment, { children: [vms.length === 0 && _jsx("p", { children: "No VMs run on this host." }), _jsx("ul", { children: vms.map(({ vm, to, reason, breaks_rule }) => (_jsx("li", { children: to ? `${vm} migrates to ${hostName(to)}${breaks_rule ? `, which breaks rule ${breaks_rule}` : ""}` : _jsxs(_Fragment, { children: [vm, " stays: ", _jsx(Text, { of: reason ?? "no other host can run it" })] }) }, vm))) }), warnings?.map((warning) => _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " ", _jsx("span", { children: _jsx(Text, { of: warning }) })] }, warning)), !!degraded_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " Do not stop this host yet. These volumes would wait for it, because too few of their other copies are in sync: ", degraded_volumes.join(", "), "."] }), !!single_copy_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " These volumes have their only copy on this host, and wait while it is stopped: ", single_copy_volumes.join(", "), "."] }), stop_loses_majority && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " The control plane has no majority while this host is stopped."] })] }));
+export const EvacuationPlan = ({ of: { vms, degraded_volumes, single_copy_volumes, stop_loses_majority, warnings } }) => (_jsxs(_Fragment, { children: [vms.length === 0 && _jsx("p", { children: "No VMs run on this host." }), _jsx("ul", { children: vms.map(({ vm, to, reason, breaks_rule }) => (_jsx("li", { children: to ? `${vm} migrates to ${hostName(to)}${breaks_rule ? `, which breaks rule ${breaks_rule}` : ""}` : _jsxs(_Fragment, { children: [vm, " stays: ", _jsx(Text, { of: reason ?? "no other host can run it" })] }) }, vm))) }), warnings?.map((warning) => _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " ", _jsx("span", { children: _jsx(Text, { of: warning }) })] }, warning)), !!degraded_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " Do not stop this host yet. These volumes would wait for it, because too few of their other copies are in sync: ", degraded_volumes.join(", "), "."] }), !!single_copy_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " These volumes have their only copy on this host, and wait while it is stopped: ", single_copy_volumes.join(", "), "."] }), stop_loses_majority && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " The control plane has no majority while this host is stopped."] })] }));
 function expulsionPlan(plan) {
     const list = (heading, names) => (names.length ? `${heading}: ${names.join(", ")}. ` : "");
     return (_jsxs(_Fragment, { children: [list("VMs that restart elsewhere", plan.vms) || "No VM runs on it. ", list("Volumes that may lose acknowledged writes", plan.lost_volumes), list("Volumes whose I/O waits for another copy", plan.waiting_volumes), list("Named tokens that end", plan.revoked_tokens), plan.needs_host && "Some copies cannot be rebuilt until you add a host."] }));
 }
+/** Returns the start of the alarm about a host that is down. */
+const downSince = (host) => all("alarm").find(({ code, subject, ended_ms }) => code === "host-down" && subject.id === String(host.id) && !ended_ms)?.since_ms;
 export const hostActions = [
+    { label: "Diagnose", isMain: true, role: "admin", fits: (host) => host.state === "down" && !!downSince(host), run: (host) => go(`/diagnosis?at=${downSince(host)}`) },
     {
         label: "Begin maintenance…", isMain: true, role: "operator", fits: (host) => !host.maintenance && host.state === "up",
         run: (host) => openDialog({
             title: `Evacuate ${host.name} for maintenance?`, about: "Its VMs migrate to other hosts. No VM starts on it until you end maintenance.",
-            plan: async () => evacuationPlan(await dryRun("PUT", `${hostPath(host)}/maintenance`, { on: true })),
+            plan: async () => _jsx(EvacuationPlan, { of: await dryRun("PUT", `${hostPath(host)}/maintenance`, { on: true }) }),
             verb: "Begin", request: () => ["PUT", `${hostPath(host)}/maintenance`, { on: true }],
+            done: () => _jsxs(_Fragment, { children: ["The ", _jsxs("a", { href: `/hosts/${host.id}`, children: ["page of ", host.name] }), " says when you can switch it off."] }),
         }),
     },
     {

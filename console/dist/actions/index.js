@@ -5,7 +5,7 @@ import { hostActions, hostCreations } from "./hosts.js";
 import { imageActions, imageCreations } from "./images.js";
 import { importCreation } from "./import.js";
 import { networkActions, networkCreations } from "./networks.js";
-import { vmCreations } from "./new-vm.js";
+import { newVmFromImage, vmCreations } from "./new-vm.js";
 import { peopleCreations } from "./people.js";
 import { placementCreations } from "./placement.js";
 import { policyCreation } from "./policies.js";
@@ -22,7 +22,7 @@ export const actions = {
     task: taskActions,
     alarm: alarmActions,
     network: networkActions,
-    image: imageActions,
+    image: [newVmFromImage, ...imageActions],
 };
 export const creations = [
     ...vmCreations,

@@ -44,7 +44,7 @@ function templateFields(template) {
         NAME,
         { name: "disk_size", label: "First disk", kind: "size", value: exactBytes(template.disks[0].size) },
         setting("cpus"), setting("memory"),
-        { name: "networks", label: "Networks", kind: "several", options: ["user", ...all("network").map((network) => network.name)], hint: `defaults to those of the template: ${networks}` },
+        { name: "networks", label: "Networks", kind: "several", options: ["user", ...all("network").map((network) => network.name)], hint: `Without a tick, the VM gets those of the template: ${networks}.` },
         ...CLOUD_INIT,
         tagsField(),
         { ...setting("high_availability"), isRare: true },
@@ -65,7 +65,7 @@ const FIRMWARE = {
     hint: "the image boots only with this firmware; UEFI adds Secure Boot and a TPM",
 };
 const defaultsFor = (guest) => (guest === "windows" ? WINDOWS.settings : NEW_SETTINGS);
-function fieldsFor(way, guest) {
+function fieldsFor({ way, guest, image }) {
     const isWindows = guest === "windows";
     const asksFirmware = isWindows && way === "disk";
     const settings = settingFields(defaultsFor(guest), true).filter(({ name }) => name !== "windows" && !(asksFirmware && name === "uefi"));
@@ -75,8 +75,8 @@ function fieldsFor(way, guest) {
     const isLinux = guest === "linux";
     const candidates = [
         NAME,
-        way === "iso" && setting("cdrom", { label: "ISO", options: imagesOf("iso"), required: true }),
-        way === "disk" && { name: "image", label: "Image", kind: "choice", options: imagesOf("disk"), required: true },
+        way === "iso" && setting("cdrom", { label: "ISO", options: imagesOf("iso"), value: image, required: true }),
+        way === "disk" && { name: "image", label: "Image", kind: "choice", options: imagesOf("disk"), value: image, required: true },
         way === "empty" && setting("boot"),
         way === "disk"
             ? { name: "disk_size", label: "Disk", kind: "size", hint: "like 40G; defaults to the size of the image" }
@@ -133,6 +133,7 @@ function summaryRows(vm, base, template) {
         Source: source,
         Size: `${count(setting("cpus"), "CPU")}, ${bytes(setting("memory"))} of memory`,
         Disk: [size && bytes(size), vm.copies && count(vm.copies, "copy", "copies"), vm.pool && `pool ${vm.pool}`].filter(Boolean).join(", "),
+        "Extra disk": vm.cloud_init && "a small one with the data for the first boot",
         Networks: chosen.map((network) => (network === "user" ? "user (NAT)" : network)).join(", ") || "none",
         Address: vm.cloud_init?.ip,
         Firmware: [setting("uefi") ? "UEFI" : "BIOS", setting("uefi") && setting("secure_boot") && "Secure Boot", setting("uefi") && setting("tpm") && "TPM"].filter(Boolean).join(", "),
@@ -164,7 +165,7 @@ function openDetails(source) {
         return openUpload(`The cluster has no finished ${way === "iso" ? "ISO" : "disk image"} yet. Upload one, or download one on the page Images. Then create the VM.`);
     }
     if (way !== "template") {
-        return openDialog({ title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(way, guest), back, ...creation((values) => requestOf(guest, values), defaultsFor(guest)) });
+        return openDialog({ title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(source), back, ...creation((values) => requestOf(guest, values), defaultsFor(guest)) });
     }
     const template = one("image", image)?.template;
     if (!template)
@@ -184,7 +185,15 @@ function chooseSource(old = {}) {
             { name: "template", label: "Template", kind: "choice", options: templates(), value: old.template, isShort: false, when: ({ way }) => way === "template" },
             { name: "guest", label: "Guest system", kind: "one", options: Object.entries(GUESTS), value: old.guest ?? "linux", when: ({ way }) => way !== "template" && way !== "import" },
         ],
-        verb: "Next", act: async (values) => void openDetails(values),
+        verb: "Next", act: async (values) => void openDetails({ image: old.image, ...values }),
     });
 }
+/** Begins a new VM with an image as its source. A template answers all questions of the first form. */
+function newVmFrom({ name, kind, template }) {
+    if (template)
+        openDetails({ way: "template", guest: "linux", template: name });
+    else
+        chooseSource({ way: kind, image: name });
+}
+export const newVmFromImage = { label: "New VM…", isMain: true, role: "admin", fits: (image) => !image.task, run: newVmFrom };
 export const vmCreations = [{ type: "vm", label: "New VM…", role: "admin", run: () => chooseSource() }];

@@ -6,9 +6,9 @@ import { useAnswer } from "../shared/answer.js";
 import { Refused, allPages, callApi, identity } from "../shared/api.js";
 import { note, openDialog, showError } from "../shared/dialog.js";
 import { count, now, splitNames } from "../shared/format.js";
+import { tagsField } from "../shared/names.js";
 import { State, Text } from "../shared/parts.js";
 import { permits } from "../shared/rights.js";
-import { all } from "../shared/store.js";
 import { hostChoices } from "./shared.js";
 const nameOf = (vm) => vm.name;
 const isComplete = (vm) => vm.state !== "creating" && vm.state !== "unfinished";
@@ -18,7 +18,7 @@ function tagForm(vms) {
     return {
         about: "Backup policies, rules and roles can select VMs by tag. A VM that would lose backups keeps its tags.",
         fields: [
-            { name: "add", label: "Add tags", options: tagsOf(all("vm")), hint: "separated by commas" },
+            { ...tagsField(), name: "add", label: "Add tags" },
             ...(present.length ? [{ name: "remove", label: "Remove tags", kind: "several", options: present }] : []),
         ],
         work: (values) => {

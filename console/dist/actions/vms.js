@@ -107,7 +107,7 @@ export const vmActions = [
         run: (vm) => openDialog({
             title: `Change ${vm.name}`,
             about: isOff(vm) ? undefined : !may("admin") ? "The changes take effect at the next start." : "CD-ROMs, priority and the restart on another host change at once. The rest takes effect at the next start.",
-            fields: permittedFields("PATCH /vms/{vm}", [...settingFields(vm.pending_config ?? vm), OVERCOMMIT]),
+            fields: permittedFields("PATCH /vms/{vm}", [...settingFields(vm.pending_config ?? vm, true), { ...OVERCOMMIT, isRare: true }]),
             verb: "Change",
             ...change(vm, (values) => ({ ...changedSettings(vm.pending_config ?? vm, values), ...(!may("admin") && { cdroms: undefined }) })),
         }),

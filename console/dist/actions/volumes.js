@@ -13,6 +13,7 @@ export const resize = {
         title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,
         fields: [{ name: "size", label: "New size", kind: "size", value: exactBytes(volume.size), required: true }],
         verb: "Resize", request: (values) => ["POST", `${volumePath(volume)}/resize`, values, volume],
+        done: (_, { size }) => `${volume.name} has ${bytes(Number(size))} now.${Number(size) > volume.size ? " To use the space, grow the partition and its file system in the guest." : ""}`,
     }),
 };
 export const volumeActions = [

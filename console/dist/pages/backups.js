@@ -1,120 +1,26 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The backups page: the stored backups, the state of the schedules, and the targets.
-import { useEffect, useState } from "preact/hooks";
 import { coverage, planText, policyActions, verifiedText } from "../actions/policies.js";
 import { changeTarget, noun, pageOf, storePassword, targetPath } from "../actions/protection.js";
 import { LastBoot, rehearsalActions, rehearsalText } from "../actions/rehearsals.js";
 import { scheduleText } from "../actions/schedule.js";
-import { copies, poolField, withNumbers } from "../actions/shared.js";
-import { networksField, replacements, siteActions } from "../actions/site-restore.js";
+import { siteActions } from "../actions/site-restore.js";
 import { ActionButtons, Creations } from "../shared/action.js";
 import { useList } from "../shared/answer.js";
-import { allPages } from "../shared/api.js";
 import { openDialog } from "../shared/dialog.js";
 import { bytes, span, time } from "../shared/format.js";
-import { Icon } from "../shared/icons.js";
 import { Attempt, Paused, State, Tabs, Text } from "../shared/parts.js";
-import { go, param } from "../shared/place.js";
-import { nameOfVm, permittedFields } from "../shared/rights.js";
-import { all, lastTaskEnd, may } from "../shared/store.js";
+import { param } from "../shared/place.js";
+import { lastTaskEnd, may } from "../shared/store.js";
 import { Table } from "../shared/table.js";
-import { BackupFiles, filesLink } from "./backup-files.js";
+import { BackupFiles } from "./backup-files.js";
+import { StoredBackups } from "./stored-backups.js";
 export function Backups() {
     const tabs = ["backups", "status", "rehearsals", ...(may("viewer") ? ["policies", "targets"] : [])];
     const tab = tabs.includes(param("tab")) ? param("tab") : "backups";
     if (param("files"))
         return _jsx(BackupFiles, {});
-    return (_jsxs(_Fragment, { children: [_jsx(Tabs, { page: "/backups", label: "Backups", tabs: tabs, current: tab }), tab === "backups" ? _jsx(Stored, {}) : tab === "status" ? _jsx(Statuses, {}) : tab === "rehearsals" ? _jsx(Rehearsals, {}) : tab === "policies" ? _jsx(Policies, {}) : _jsx(Targets, {})] }));
-}
-const shortId = (backup) => backup.id.slice(0, 8);
-const backupPath = (backup) => `${targetPath(backup.listedIn)}/backups/${backup.id}`;
-const describe = (backup) => `Backup ${shortId(backup)} of ${backup.name_reused ? "an earlier " : ""}${noun(backup.type)} ${backup.name} from ${time(backup.created_ms)}`;
-const networkField = () => ({
-    name: "network", label: "Network", kind: "choice", hint: "For a VM with one network.", options: [["", "as in the backup"], "user", ...all("network").map((network) => network.name)],
-});
-const diskField = { name: "disk", label: "Only this disk", hint: "The name that its volume had.", isRare: true };
-const identityField = { name: "new_identity", label: "New MAC addresses and UUID", kind: "check" };
-const overwrittenField = { name: "name", label: "Volume to overwrite, if not the original", isRare: true };
-const forceField = { name: "force", label: "Even if initiators are connected or a host does not answer; their caches are then wrong", kind: "check" };
-const lossField = { name: "accept_loss", label: "Write zeros for data that cannot be read", kind: "check", isRare: true };
-const retentionField = { name: "force", label: "Even if its policies then delete some of its backups", kind: "check", isRare: true };
-const backupActions = [
-    {
-        label: "Restore…", role: "admin",
-        run: (backup) => openDialog({
-            title: `Restore ${backup.name}`,
-            about: `${describe(backup)} becomes a new ${noun(backup.type)}.${backup.type === "vm" ? " It is stopped, and keeps its MAC addresses and UUID unless the original still exists." : ""}`,
-            fields: [
-                { name: "name", label: "New name", value: `${backup.name}-restored`, required: true },
-                copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField(), networksField, diskField, identityField, retentionField] : []), lossField,
-            ],
-            verb: "Restore",
-            request: (values) => ["POST", `${backupPath(backup)}/restore`, { ...withNumbers(values, "copies"), networks: replacements(values.networks) }],
-            done: (_, values) => `Restoring as ${values.name}`,
-        }),
-    },
-    { label: "Verify", role: "operator", order: (backup) => ["POST", `${targetPath(backup.listedIn)}/verify`, `Reading backup ${shortId(backup)} back`, { backup: backup.id }] },
-    { label: "Browse files", role: "admin", route: "GET /backup-targets/{target}/backups/{backup}/files", vm: nameOfVm, run: (backup) => go(filesLink(backup.target, backup.id)) },
-    {
-        label: "Restore in place…", role: "admin", route: "POST /backup-targets/{target}/backups/{backup}/restore", vm: nameOfVm, isDangerous: true,
-        run: (backup) => openDialog({
-            title: `Overwrite ${backup.name_reused ? "the VM that was once named " : ""}${backup.name}?`, about: `${describe(backup)} is restored. The disks must not be in use.`,
-            fields: permittedFields("POST /backup-targets/{target}/backups/{backup}/restore", [...(backup.type === "vm" ? [diskField] : []), overwrittenField, lossField, forceField]),
-            verb: "Overwrite",
-            request: (values) => ["POST", `${backupPath(backup)}/restore`, { ...values, in_place: true }],
-            done: () => `Restoring ${backup.name}`,
-        }),
-    },
-    {
-        label: "Delete…", role: "admin", isDangerous: true,
-        run: (backup) => openDialog({
-            title: `Delete a backup of ${backup.name}?`, about: `${describe(backup)} will be deleted. Its space is freed within two days.`,
-            name: backup.name, verb: "Delete",
-            request: () => ["DELETE", backupPath(backup)],
-            done: () => `Backup ${shortId(backup)} is deleted`,
-        }),
-    },
-];
-/** Lists the backups of each target as soon as it answers, so that a failed or hung one hides only its own. */
-function useStoredBackups() {
-    const { is: targets, wrong } = useList("/backup-targets", lastTaskEnd.value);
-    const [answers, setAnswers] = useState(new Map());
-    // A target gets one request at a time. The value is true if another one must follow.
-    const [asked] = useState(new Map());
-    async function read(target) {
-        const { name } = target;
-        if (asked.has(name))
-            return void asked.set(name, true);
-        do {
-            asked.set(name, false);
-            const answer = await allPages(`${targetPath(target)}/backups`).then((backups) => backups.map((backup) => ({ ...backup, listedIn: target })), ({ message }) => `Target ${name} cannot be read: ${message}`);
-            setAnswers((old) => new Map(old).set(name, answer));
-        } while (asked.get(name));
-        asked.delete(name);
-    }
-    useEffect(() => targets?.forEach((target) => void read(target)), [targets]);
-    const names = targets?.map(({ name }) => name) ?? [];
-    const got = names.map((name) => answers.get(name) ?? []);
-    const backups = got.flatMap((answer) => (typeof answer === "string" ? [] : answer));
-    const failures = got.flatMap((answer) => (typeof answer === "string" ? [answer] : []));
-    return { is: targets && { backups, failures, hasTargets: names.length > 0 }, wrong, awaited: names.filter((name) => !answers.has(name)) };
-}
-function Stored() {
-    const { is, wrong, awaited } = useStoredBackups();
-    const empty = !is || awaited.length ? _jsx(Text, { of: wrong?.message ?? "Loading…" })
-        : is.failures.length ? "No backups could be listed."
-            : !may("viewer") ? "No backups yet."
-                : is.hasTargets ? "No backups yet. Start one on the page of a VM or a volume."
-                    : _jsxs(_Fragment, { children: ["No backups yet. To store one, first ", _jsx("a", { href: "/backups?tab=targets", children: "add a target" }), "."] });
-    return (_jsxs(_Fragment, { children: [is?.failures.map((failure) => _jsxs("p", { class: "wrong", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsx("span", { children: _jsx(Text, { of: failure }) })] }, failure)), awaited.length > 0 && _jsxs("p", { class: "dim", children: ["Waiting for ", awaited.join(", "), "\u2026"] }), _jsx(Table, { title: "Backups", rows: is?.backups ?? [], id: (backup) => `${backup.target} ${backup.id}`, sort: "-created", empty: empty, act: (backup) => _jsx(ActionButtons, { of: backupActions, it: backup, name: `backup ${shortId(backup)} of ${backup.name}` }), columns: [
-                    { title: "Name", by: (backup) => backup.name, show: ({ name, name_reused, warning }) => _jsxs(_Fragment, { children: [name, name_reused && _jsx("small", { class: "tag", children: "an earlier VM" }), warning && _jsx("div", { children: _jsx(State, { of: "critical", children: warning }) })] }) },
-                    { title: "Type", by: (backup) => noun(backup.type), wide: true },
-                    { title: "Created", by: (backup) => backup.sequence, show: (backup) => time(backup.created_ms), right: true },
-                    { title: "Size", by: (backup) => backup.size, show: (backup) => bytes(backup.size), right: true, wide: true },
-                    { title: "Kind", by: (backup) => (backup.scheduled ? "scheduled" : "manual"), wide: true },
-                    { title: "Target", by: (backup) => backup.target, pick: true, wide: true },
-                    { title: "ID", by: shortId, show: (backup) => _jsx("code", { children: shortId(backup) }), wide: true },
-                ] })] }));
+    return (_jsxs(_Fragment, { children: [_jsx(Tabs, { page: "/backups", label: "Backups", tabs: tabs, current: tab }), tab === "backups" ? _jsx(StoredBackups, {}) : tab === "status" ? _jsx(Statuses, {}) : tab === "rehearsals" ? _jsx(Rehearsals, {}) : tab === "policies" ? _jsx(Policies, {}) : _jsx(Targets, {})] }));
 }
 function Policies() {
     const policies = useList("/backup-policies");
@@ -189,8 +95,8 @@ function Targets() {
     const targets = useList("/backup-targets", lastTaskEnd.value);
     return (_jsx(Table, { title: "Backup targets", rows: targets.is ?? [], id: (target) => target.name, sort: "target", tools: _jsx(Creations, { of: "backup-target" }), texts: true, empty: targets.is ? "No targets yet. A target is a place outside the cluster that stores backups." : _jsx(Text, { of: targets.wrong?.message ?? "Loading…" }), act: (target) => _jsx(ActionButtons, { of: targetActions, it: target, name: target.name }), columns: [
             { title: "Target", by: (target) => target.name, show: ({ name, password_unconfirmed }) => _jsxs(_Fragment, { children: [name, password_unconfirmed && _jsx("div", { children: _jsx(State, { of: "warning", children: "password not stored yet" }) })] }) },
-            { title: "Location", by: (target) => target.location },
-            { title: "Used", by: (target) => target.used_bytes ?? 0, show: ({ used_bytes }) => used_bytes != null && bytes(used_bytes), right: true },
+            { title: "Location", by: (target) => target.location, wide: true },
+            { title: "Used", by: (target) => target.used_bytes ?? 0, show: ({ used_bytes }) => used_bytes != null && bytes(used_bytes), right: true, wide: true },
             { title: "Last verification", by: (target) => target.verified?.ended_ms ?? 0, show: (target) => _jsxs(_Fragment, { children: [_jsx(Attempt, { of: target.verified }), _jsx(Paused, { by: target.damage })] }) },
             { title: "Cluster described", by: (target) => target.described?.ended_ms ?? 0, show: (target) => _jsx(Attempt, { of: target.described }), wide: true },
             { title: "Last pruning", by: (target) => target.pruned?.ended_ms ?? 0, show: (target) => (target.append_only ? "append-only" : _jsx(Attempt, { of: target.pruned })), wide: true },

@@ -1,27 +1,28 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The list of hosts, and the detail page of a host.
+import { EvacuationPlan } from "../actions/hosts.js";
 import { UpdateProgress, UpgradeReminder } from "../actions/update.js";
-import { Creations, BulkActions, ActionMenu } from "../shared/action.js";
+import { Creations, BulkActions, ActionMenu, offeredCreations } from "../shared/action.js";
 import { useAnswer } from "../shared/answer.js";
 import { Charts } from "../shared/charts.js";
-import { bytes, count, time } from "../shared/format.js";
+import { bytes, count, minute, time } from "../shared/format.js";
 import { LoadBar, Unknown, useCurrent } from "../shared/load.js";
 import { Age, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../shared/parts.js";
-import { all, cluster } from "../shared/store.js";
+import { all, cluster, link } from "../shared/store.js";
 import { Table } from "../shared/table.js";
 import { FailureDomains } from "./domains.js";
 import { HighAvailability } from "./failover.js";
 import { History } from "./history.js";
 import { ClusterTest, CpuModels } from "./host-hardware.js";
 import { diskState, file, hostColumns, hostState, summaryOf } from "./host-parts.js";
-import { Card, Notice, ObjectPage } from "./object.js";
+import { Card, Menu, Notice, ObjectPage } from "./object.js";
 import { HostedVms } from "./vm-list.js";
 /** Describes a drive from its SMART data. */
 const drive = ({ smart }) => !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
 const encryption = (isEncrypted) => (isEncrypted ? "encrypted" : "not encrypted");
 const memory = (host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
 export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, { summary: useCurrent("/summary") }), _jsx(HighAvailability, {}), _jsx(FailureDomains, {}), _jsx(UpgradeReminder, {}), _jsx(UpdateProgress, {}), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
-const HostTable = ({ summary }) => (_jsx(Table, { title: "Hosts", rows: all("host"), id: (host) => host.id, sort: "host", empty: "No hosts.", tools: _jsxs(_Fragment, { children: [_jsx(Creations, { of: "host" }), _jsx(Creations, { of: "all-hosts" })] }), many: (hosts) => _jsx(BulkActions, { of: "host", them: hosts, name: (host) => host.name }), act: (host) => _jsx(ActionMenu, { of: "host", it: host, name: host.name }), columns: [
+const HostTable = ({ summary }) => (_jsx(Table, { title: "Hosts", rows: all("host"), id: (host) => host.id, sort: "host", empty: "No hosts.", tools: _jsxs(_Fragment, { children: [_jsx(Creations, { of: "host" }), offeredCreations("all-hosts").length > 0 && _jsx(Menu, { label: "All hosts", of: offeredCreations("all-hosts"), it: undefined })] }), many: (hosts) => _jsx(BulkActions, { of: "host", them: hosts, name: (host) => host.name }), act: (host) => _jsx(ActionMenu, { of: "host", it: host, name: host.name }), columns: [
         ...hostColumns(summary),
         { title: "Domain", by: (host) => host.failure_domain ?? "", wide: true, rare: true },
         { title: "Given to VMs", by: memory, show: (host) => bytes(memory(host)), right: true, wide: true },
@@ -42,7 +43,7 @@ function Guard({ of: { guard, name } }) {
     return (_jsxs(_Fragment, { children: [!guard.running && _jsx("p", { children: _jsx(State, { of: "silent", children: "The guard is not running. This is its last report." }) }), guard.total === 0 && _jsx("p", { class: "dim", children: "No open findings." }), guard.total > 0 && (_jsx("ul", { class: "alarms", children: guard.findings.map(({ id, severity, text, advice, since_ms }) => (_jsxs("li", { class: severity, children: [_jsx(SeverityMark, { of: severity }), _jsxs("div", { children: [_jsx("p", { children: text }), _jsxs("p", { class: "advice", children: [_jsx("b", { children: "To do" }), " ", _jsx(Text, { of: `on this host, ${advice}` })] })] }), _jsxs("span", { class: "since", children: [_jsx(Age, { at: since_ms, isOngoing: true }), _jsx("code", { children: id })] })] }, id))) })), unlisted > 0 && _jsx("p", { class: "dim", children: _jsx(Text, { of: `${unlisted} more: run \`holdfast guard check\` on this host.` }) }), guard.approvals.map(({ id, text, until_ms }) => _jsxs("p", { children: [_jsx("b", { children: "Planned work" }), " is approved until ", time(until_ms), " for ", text, " ", _jsx("code", { children: id })] }, id)), guard.not_checked.map((what) => _jsxs("p", { class: "dim", children: ["Not checked: ", what] }, what)), _jsx("p", { class: "dim", children: _jsx(Text, { of: `Witnessed by ${witnesses.join(" and ") || "nobody"}. To read this host's journal there, run \`holdfast guard changes --host ${name}\`.` }) })] }));
 }
 const Disks = ({ host }) => (_jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === host.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: all("disk").filter((disk) => disk.host === host.id), id: (disk) => disk.id, empty: "No disks.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [
-            { title: "Path", by: (disk) => disk.path },
+            { title: "Path", by: (disk) => disk.path, show: (disk) => _jsx("span", { title: disk.path, children: disk.path }), shrinks: true },
             { title: "State", by: diskState, show: (disk) => _jsx(State, { of: diskState(disk) }) },
             { title: "Used", by: (disk) => disk.free, show: (disk) => _jsx(UsageBar, { free: disk.free, size: disk.size }) },
             { title: "Free", by: (disk) => disk.free, show: (disk) => bytes(disk.free), right: true, wide: true },
@@ -81,12 +82,23 @@ function HardwareTab({ host, detail }) {
                     ["Host ID", host.id], ["API and console", detail?.api], ["iSCSI", detail?.iscsi], ["NBD", detail?.nbd], ["Client sessions", detail?.sessions.length],
                 ] })] }));
 }
+/** Says whether a host in maintenance may be switched off now. */
+function MaintenanceNotice({ host }) {
+    const again = [all("vm").filter((vm) => vm.host === host.id).length, cluster.value?.health, ...all("host").map(({ state }) => state), minute.value];
+    const { is: now, wrong } = useAnswer(`/hosts/${host.id}/maintenance`, again);
+    if (!now || wrong || link.value !== "live")
+        return null;
+    const isReady = !now.vms.length && !now.stop_blocks_writes && !now.stop_loses_majority;
+    if (!isReady)
+        return _jsxs(Notice, { children: [_jsx("b", { children: "Do not switch this host off yet." }), " ", _jsx(EvacuationPlan, { of: now })] });
+    return _jsxs(Notice, { tone: "info", children: [_jsx("b", { children: "You can switch this host off." }), " It runs no VMs, and all volumes keep working without it. ", now.warnings?.map((warning) => _jsx(Text, { of: `${warning} ` }))] });
+}
 export function HostPage({ id }) {
     const host = all("host").find((host) => String(host.id) === id || host.name === id);
     const detail = useAnswer(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`).is;
     if (!host)
         return _jsx(NotFound, { what: "host", name: id, list: "/hosts" });
-    const notices = (_jsxs(_Fragment, { children: [host.fault && _jsxs(Notice, { tone: "critical", children: [_jsx("b", { children: "Fault" }), " ", _jsx(Text, { of: host.fault })] }), host.quarantine_reason && _jsxs(Notice, { children: ["The host is the last choice for VMs, because ", host.quarantine_reason, "."] }), !!host.guard?.total && _jsxs(Notice, { children: ["The guard has ", _jsx("a", { href: `/hosts/${host.id}?tab=guard`, children: count(host.guard.total, "open finding") }), "."] })] }));
+    const notices = (_jsxs(_Fragment, { children: [host.fault && _jsxs(Notice, { tone: "critical", children: [_jsx("b", { children: "Fault" }), " ", _jsx(Text, { of: host.fault })] }), host.maintenance && host.state === "up" && _jsx(MaintenanceNotice, { host: host }), host.quarantine_reason && _jsxs(Notice, { children: ["The host is the last choice for VMs, because ", host.quarantine_reason, "."] }), !!host.guard?.total && _jsxs(Notice, { children: ["The guard has ", _jsx("a", { href: `/hosts/${host.id}?tab=guard`, children: count(host.guard.total, "open finding") }), "."] })] }));
     return (_jsx(ObjectPage, { type: "host", it: host, name: host.name, state: hostState(host), notices: notices, alarmsOf: [`/hosts/${host.id}`], tabs: {
             summary: _jsx(SummaryTab, { host: host, detail: detail }),
             vms: _jsx(HostedVms, { host: host.id }),

@@ -13,7 +13,7 @@ const menuOf = ({ menu, part }) => menu ?? (part === "snapshots" || part === "ba
 /** Returns the attributes that disable a button while nothing can be changed. */
 export const unlessReadOnly = () => ({ disabled: !!readOnlyReason.value, title: readOnlyReason.value && `Unavailable: ${readOnlyReason.value}` });
 /** A button that opens a list of actions. The dangerous ones come last, below a line. */
-function Menu({ label, of, it }) {
+export function Menu({ label, of, it }) {
     const [isOpen, setOpen] = useState(false);
     const box = useRef(null);
     const opener = useRef(null);
@@ -75,6 +75,6 @@ export function ObjectPage({ type, it, name, state, alarmsOf, notices, tabs }) {
     return (_jsxs("div", { class: "object", children: [_jsxs("header", { class: "page one", children: [list && _jsxs("a", { class: "dim", href: list.path, children: [list.name, " /"] }), _jsx("h1", { children: name }), state, _jsx(HeadActions, { of: offered(type, it), it: it })] }), _jsx(Alarms, { pages: alarmsOf ?? [path] }), notices, _jsx(Tabs, { page: path, label: `Parts of ${name}`, tabs: names, current: current, titles: { vms: "VMs" } }), _jsx("div", { children: tabs[current] }, current)] }, path));
 }
 /** A line that asks for attention. `action` is the way to settle it. */
-export const Notice = ({ tone = "warning", action, children }) => (_jsxs("div", { class: `notice ${tone}`, children: [_jsx(Icon, { of: tone }), _jsx("p", { children: children }), action] }));
+export const Notice = ({ tone = "warning", action, children }) => (_jsxs("div", { class: `notice ${tone}`, children: [_jsx(Icon, { of: tone }), _jsx("div", { children: children }), action] }));
 /** A group of facts with a heading. */
 export const Card = ({ title, tools, of }) => (_jsxs("section", { class: "card", children: [_jsxs("header", { children: [_jsx("h2", { children: title }), tools] }), _jsx(Facts, { of: of })] }));

@@ -12,7 +12,7 @@ import { all, cluster, hostName, lastMessageAt, link, may } from "../shared/stor
 import { Table } from "../shared/table.js";
 import { AlarmList } from "./alarm.js";
 import { Progress } from "./frame.js";
-import { hostColumns } from "./host-parts.js";
+import { diskState, hostColumns } from "./host-parts.js";
 import { Figures, Restarted } from "./summary.js";
 const shutdownView = lazy(() => import("../actions/shutdown.js"));
 const setupView = lazy(() => import("./setup.js"));
@@ -70,6 +70,12 @@ function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting })
         return "waiting for a failure domain";
     return waiting ? "waiting for a host or a disk" : "no estimate yet";
 }
+/** Returns the alarms that get a banner. Restarts get none if the banners of dead hosts and the table of restarts tell it all. */
+function banners(restarts = []) {
+    const deadHosts = all("host").filter(({ state }) => state === "down");
+    const isExplained = restarts.length > 0 && restarts.every(({ host_failed, host_name }) => host_failed && deadHosts.some(({ name }) => name === host_name));
+    return alarms.value.filter(({ code }) => !(isExplained && code === "vm-restarted"));
+}
 export function Overview() {
     const rebuild = link.value === "live" && cluster.value?.rebuild;
     const summary = useCurrent("/summary");
@@ -81,20 +87,21 @@ export function Overview() {
     // The watch stream does not contain the forecasts.
     const forecasts = useList("/pools", minute.value).is;
     const fullAt = (pool) => forecasts?.find(({ name }) => name === pool.name)?.full_ms ?? 0;
+    const absentDisks = all("disk").filter((disk) => diskState(disk) === "unknown").length;
     // An emergency goes before the setup.
     const Setup = may("admin") && shape !== "critical" && setupView.value?.Setup;
     const ShutdownProgress = isShutDown() && shutdownView.value?.ShutdownProgress;
     const tasks = all("task").sort((a, b) => b.id - a.id).slice(0, 6);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(hosts.filter((host) => host.state === "up").length, hosts.length, "host"), " up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted, "VM"), " running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume"), " healthy"] })] }), rebuild && _jsxs("p", { children: ["Rebuild of ", count(rebuild.copies, "copy", "copies"), ", up to ", bytes(rebuild.bytes), ": ", outlook(rebuild)] })] })] }), ShutdownProgress && _jsx(ShutdownProgress, {}), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), Setup && _jsx(Setup, {}), _jsx(Figures, { of: summary }), _jsx(Restarted, { of: summary?.restarts }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: hosts, id: (host) => host.id, empty: "", sort: "host", columns: hostColumns(summary) }) }), _jsx(Charts, {}), _jsx(Section, { title: "Space", tools: _jsx(Creations, { of: "pool" }), children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", texts: true, act: (pool) => _jsx(ActionMenu, { of: "pool", it: pool, name: pool.name }), columns: [
-                        { title: "Pool", by: (pool) => pool.name },
-                        { title: "Usage", by: (pool) => pool.free, show: (pool) => _jsx(UsageBar, { free: pool.free, size: pool.size }) },
-                        { title: "Used", by: (pool) => pool.used ?? 0, show: (pool) => bytes(pool.used ?? 0), right: true, wide: true },
-                        { title: "Free", by: (pool) => pool.free, show: (pool) => bytes(pool.free), right: true },
-                        { title: "Full in", by: fullAt, show: (pool) => fullAt(pool) > 0 && span(fullAt(pool) - now.value), right: true, wide: true, rare: true },
-                        { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true, wide: true },
-                        { title: "Balance", by: (pool) => pool.balance ?? "", show: (pool) => _jsx(State, { of: pool.balance ?? "unknown" }) },
-                        { title: "Provisioned", by: (pool) => pool.provisioned, show: (pool) => bytes(pool.provisioned), right: true, wide: true },
-                    ] }) }), _jsx(Section, { title: "Tasks", tools: _jsx("a", { href: "/tasks", children: "all" }), children: _jsx(Table, { rows: tasks, id: (task) => task.id, empty: "No tasks yet.", sort: "-started", texts: true, columns: [
+    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(hosts.filter((host) => host.state === "up").length, hosts.length, "host"), " up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted, "VM"), " running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume"), " healthy"] })] }), rebuild && _jsxs("p", { children: ["Rebuild of ", count(rebuild.copies, "copy", "copies"), !rebuild.waiting && `, up to ${bytes(rebuild.bytes)}`, ": ", outlook(rebuild)] })] })] }), ShutdownProgress && _jsx(ShutdownProgress, {}), alarms.value.length > 0 && _jsx(AlarmList, { of: banners(summary?.restarts) }), _jsx(Restarted, { of: summary?.restarts }), Setup && _jsx(Setup, {}), _jsx(Figures, { of: summary }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: hosts, id: (host) => host.id, empty: "", sort: "host", columns: hostColumns(summary) }) }), _jsx(Charts, {}), _jsxs(Section, { title: "Space", tools: _jsx(Creations, { of: "pool" }), children: [_jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", texts: true, act: (pool) => _jsx(ActionMenu, { of: "pool", it: pool, name: pool.name }), columns: [
+                            { title: "Pool", by: (pool) => pool.name },
+                            { title: "Usage", by: (pool) => pool.free, show: (pool) => _jsx(UsageBar, { free: pool.free, size: pool.size }) },
+                            { title: "Used", by: (pool) => pool.used ?? 0, show: (pool) => bytes(pool.used ?? 0), right: true, wide: true },
+                            { title: "Free", by: (pool) => pool.free, show: (pool) => bytes(pool.free), right: true },
+                            { title: "Full in", by: fullAt, show: (pool) => fullAt(pool) > 0 && span(fullAt(pool) - now.value), right: true, wide: true, rare: true },
+                            { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true, wide: true },
+                            { title: "Balance", by: (pool) => pool.balance ?? "", show: (pool) => _jsx(State, { of: pool.balance ?? "unknown" }) },
+                            { title: "Provisioned", by: (pool) => pool.provisioned, show: (pool) => bytes(pool.provisioned), right: true, wide: true },
+                        ] }), absentDisks > 0 && _jsxs("p", { class: "reason", children: ["These figures include ", count(absentDisks, "disk"), " on a host that is down."] })] }), _jsx(Section, { title: "Tasks", tools: _jsx("a", { href: "/tasks", children: "all" }), children: _jsx(Table, { rows: tasks, id: (task) => task.id, empty: "No tasks yet.", sort: "-started", texts: true, columns: [
                         { title: "Description", by: (task) => task.description, show: (task) => _jsx(Text, { of: task.description }) },
                         { title: "State", by: (task) => task.state, show: (task) => (task.state === "running" ? _jsx(Progress, { of: task }) : _jsx(State, { of: task.cancelled ? "cancelled" : task.state })) },
                         { title: "Started", by: (task) => task.started_ms, show: (task) => _jsx(Age, { at: task.started_ms }), right: true },

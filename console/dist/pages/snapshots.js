@@ -9,6 +9,7 @@ import { bytes, count, minute, time } from "../shared/format.js";
 import { Attempt, Facts, Paused, Section, State, Text } from "../shared/parts.js";
 import { all, lastTaskEnd, one, may } from "../shared/store.js";
 import { Table } from "../shared/table.js";
+import { StoredBackups } from "./stored-backups.js";
 /** Shows a clone's origin, which is `VOLUME` or `VOLUME@SNAPSHOT`. Names an image, or links to the volume if it still exists. */
 export function Origin({ of }) {
     const [volume = "", snapshot] = of.split("@");
@@ -46,10 +47,9 @@ export function BackupSummary({ of, tools }) {
     const policies = useList(may("viewer") ? "/backup-policies" : undefined);
     const policiesOf = (status) => policies.is?.filter(({ name }) => status.policies.includes(name)) ?? [];
     const schedules = (status) => policiesOf(status).map(({ name, schedule }) => `${name} (${scheduleText(schedule)})`).join(", ");
-    const link = _jsx("a", { href: `/backups?q=${encodeURIComponent(of.name)}`, children: "all backups" });
-    return (_jsxs(Section, { title: "Backups", tools: _jsxs(_Fragment, { children: [tools, link] }), children: [targets.map((it) => (_jsxs("div", { children: [_jsx(Paused, { by: it.damage }), _jsx(Facts, { of: [
-                            ["Target", it.target], ["Policy", schedules(it) || planText(it)], ["Verified backup", verifiedText(it)], ["Last backup", it.last_ms ? time(it.last_ms) : "none"],
+    return (_jsxs(_Fragment, { children: [_jsx(Section, { title: "Backups", tools: tools, children: _jsx(StoredBackups, { of: of }) }), targets.map((it) => (_jsxs(Section, { title: `Target ${it.target}`, tools: _jsx(ActionButtons, { of: [...rehearsalActions, ...policiesOf(it).map(changePolicy)], it: it }), children: [_jsx(Paused, { by: it.damage }), _jsx(Facts, { of: [
+                            ["Policy", schedules(it) || planText(it)], ["Verified backup", verifiedText(it)], ["Last backup", it.last_ms ? time(it.last_ms) : "none"],
                             ["Last attempt", it.attempt && _jsx(Attempt, { of: it.attempt })], ["Next backup", it.next_ms && time(it.next_ms)],
                             ["Last rehearsal", it.type === "vm" ? _jsx(LastBoot, { of: it }) : undefined],
-                        ] }), _jsx(ActionButtons, { of: [...rehearsalActions, ...policiesOf(it).map(changePolicy)], it: it })] }, it.target))), !targets.length && (_jsx("p", { class: "empty", children: statuses.is ? "Not backed up." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }) }))] }));
+                        ] })] }, it.target))), statuses.wrong && _jsx("p", { class: "empty", children: _jsx(Text, { of: statuses.wrong.message }) })] }));
 }

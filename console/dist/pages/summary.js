@@ -2,7 +2,7 @@ import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-ru
 // The overview's summary of what matters for VMs: CPU, memory, failover capacity, backups and restarts.
 import { Creations } from "../shared/action.js";
 import { bytes, count, time } from "../shared/format.js";
-import { BACKUP_TONES, LoadBar, Unknown } from "../shared/load.js";
+import { BACKUP_TONES, BACKUP_WORDS, LoadBar, Unknown } from "../shared/load.js";
 import { Age, Section, State, Text } from "../shared/parts.js";
 import { all, cluster, hostName, link } from "../shared/store.js";
 import { Table } from "../shared/table.js";
@@ -25,7 +25,7 @@ function Domains({ of: { any_may_fail, exempt, obstacles: [first], spread } }) {
         return _jsxs(_Fragment, { children: [_jsx("a", { href: "/hosts", children: _jsx(State, { of: "ok", children: "ready" }) }), _jsxs("small", { children: ["Any one failure domain may fail", exempt && `; ${exempt}`, "."] })] });
     return _jsxs(_Fragment, { children: [_jsx("a", { href: "/hosts", children: _jsx(State, { of: spread ? "warning" : "off", children: spread ? "incomplete" : "only named" }) }), _jsxs("small", { children: [_jsx(Text, { of: `Reason: ${first.text}` }), "."] })] });
 }
-const Backups = ({ of }) => (_jsxs(_Fragment, { children: [of.map(({ state, vms }) => _jsx("a", { href: `/vms?q=backup:${state}`, children: _jsxs(State, { of: state, tone: BACKUP_TONES[state], children: [count(vms, "VM"), " ", state] }) }, state)), of.length === 0 && _jsx("span", { class: "dim", children: "no VMs yet" })] }));
+const Backups = ({ of }) => (_jsxs(_Fragment, { children: [of.map(({ state, vms }) => _jsx("a", { href: `/vms?q=backup:${state}`, children: _jsxs(State, { of: state, tone: BACKUP_TONES[state], children: [count(vms, "VM"), " ", BACKUP_WORDS[state]] }) }, state)), of.length === 0 && _jsx("span", { class: "dim", children: "no VMs yet" })] }));
 export function Figures({ of }) {
     const total = of?.total ?? undefined;
     const placed = all("vm").filter((vm) => vm.host != null);

@@ -5,7 +5,7 @@ import { BatchButtons, BatchProgress } from "../actions/vm-batch.js";
 import { ActionMenu, Creations, SelectedVms } from "../shared/action.js";
 import { bytes, now, roughSpan, time } from "../shared/format.js";
 import { Icon } from "../shared/icons.js";
-import { BACKUP_TONES, Unknown, useCurrent } from "../shared/load.js";
+import { BACKUP_TONES, BACKUP_WORDS, Unknown, useCurrent } from "../shared/load.js";
 import { Section, State, Text, HostLink } from "../shared/parts.js";
 import { param } from "../shared/place.js";
 import { all, hostName, one, may } from "../shared/store.js";
@@ -26,7 +26,7 @@ function spellings(mac) {
 const upSince = (vm) => (vm.state === "unknown" || vm.state === "pending" ? undefined : vm.started_ms);
 const Since = ({ at }) => _jsx("time", { title: time(at), children: roughSpan(now.value - at) });
 /** Shows the age of the last backup. A backup that is not current also shows why. */
-const Backup = ({ of: { backup, last_backup_ms } }) => (_jsx(State, { of: backup, tone: BACKUP_TONES[backup], children: _jsx("span", { children: last_backup_ms ? _jsxs(_Fragment, { children: [_jsx(Since, { at: last_backup_ms }), backup === "current" ? " ago" : `, ${backup}`] }) : backup }) }));
+const Backup = ({ of: { backup, last_backup_ms } }) => (_jsx(State, { of: backup, tone: BACKUP_TONES[backup], children: _jsx("span", { children: last_backup_ms ? _jsxs(_Fragment, { children: [_jsx(Since, { at: last_backup_ms }), backup === "current" ? " ago" : `, ${BACKUP_WORDS[backup]}`] }) : BACKUP_WORDS[backup] }) }));
 function useColumns() {
     const answer = useCurrent("/summary/vms");
     const summaries = useMemo(() => new Map(answer?.vms.map((it) => [it.id, it])), [answer]);
@@ -61,7 +61,7 @@ function useColumns() {
             title: "Backup", by: (vm) => summary(vm)?.last_backup_ms ?? 0, keywords: (vm) => [`backup:${summary(vm)?.backup ?? "unknown"}`], wide: true,
             show: (vm) => (summary(vm) ? _jsx(Backup, { of: summary(vm) }) : _jsx(Unknown, {})),
         },
-        { title: "Reason", by: (vm) => vm.reason ?? "", show: (vm) => _jsx("span", { title: vm.reason ?? "", children: _jsx(Text, { of: vm.reason ?? "" }) }), wide: true, rare: true, short: true },
+        { title: "Reason", by: (vm) => vm.reason ?? "", show: (vm) => _jsx("span", { title: vm.reason ?? "", children: _jsx(Text, { of: vm.reason ?? "" }) }), wide: true, rare: true, shrinks: true },
     ];
 }
 const menu = (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name });

@@ -7,7 +7,7 @@ import { useAnswer } from "../shared/answer.js";
 import { identity } from "../shared/api.js";
 import { Charts } from "../shared/charts.js";
 import { bytes, count, now, time } from "../shared/format.js";
-import { BACKUP_TONES, LoadBar, Unknown, useCurrent } from "../shared/load.js";
+import { BACKUP_TONES, BACKUP_WORDS, LoadBar, Unknown, useCurrent } from "../shared/load.js";
 import { Age, Facts, HostLink, State, Text } from "../shared/parts.js";
 import { permits } from "../shared/rights.js";
 import { hostName, link, may, one } from "../shared/store.js";
@@ -53,10 +53,7 @@ function Failover({ vm }) {
         return verdict("warning", "not protected", `It could not restart: ${stranded.reason ?? "no other host can run it"}.`);
     return verdict("ok", "protected", `It restarts elsewhere if ${hostName(vm.host)} fails.`);
 }
-const BACKUP_WORDS = {
-    failed: "failed", overdue: "overdue", unscheduled: "no policy covers it", awaited: "first backup awaited", current: "protected", excepted: "excepted",
-};
-const Backups = ({ vm, of: { backup, last_backup_ms } }) => (_jsxs(_Fragment, { children: [_jsx(State, { of: backup, tone: backup === "unscheduled" ? "warning" : BACKUP_TONES[backup], children: BACKUP_WORDS[backup] }), _jsx("small", { children: _jsx("a", { href: `/vms/${vm.name}?tab=backups`, children: last_backup_ms ? _jsxs(_Fragment, { children: ["Last backup ", _jsx(Age, { at: last_backup_ms })] }) : "No backup yet" }) })] }));
+const Backups = ({ vm, of: { backup, last_backup_ms } }) => (_jsxs(_Fragment, { children: [_jsx(State, { of: backup, tone: BACKUP_TONES[backup], children: BACKUP_WORDS[backup] }), _jsx("small", { children: _jsx("a", { href: `/vms/${vm.name}?tab=backups`, children: last_backup_ms ? _jsxs(_Fragment, { children: ["Last backup ", _jsx(Age, { at: last_backup_ms })] }) : "No backup yet" }) })] }));
 /** Shows the state of the VM's worst disk, and the smallest number of copies. */
 function Copies({ vm }) {
     const volumes = vm.disks.flatMap((disk) => one("volume", disk.volume) ?? []);

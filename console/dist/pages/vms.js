@@ -3,14 +3,23 @@ import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-ru
 import { pendingText } from "../actions/vm-settings.js";
 import { restart } from "../actions/vms.js";
 import { ActionButtons, Buttons } from "../shared/action.js";
-import { NotFound, State, Text } from "../shared/parts.js";
-import { hostName, one } from "../shared/store.js";
+import { useAnswer } from "../shared/answer.js";
+import { Age, NotFound, State, Text } from "../shared/parts.js";
+import { hostName, may, one } from "../shared/store.js";
 import { History } from "./history.js";
 import { Notice, ObjectPage } from "./object.js";
 import { BackupSummary, Snapshots } from "./snapshots.js";
 import { VmHardwareTab } from "./vm-hardware.js";
 import { VmSummaryTab } from "./vm-summary.js";
-const Notices = ({ vm }) => (_jsxs(_Fragment, { children: [vm.reason && _jsx(Notice, { children: _jsx(Text, { of: vm.reason }) }), vm.migration_target != null && _jsxs(Notice, { tone: "info", children: ["Migrating to ", hostName(vm.migration_target), "."] }), vm.changing_cdroms && _jsx(Notice, { tone: "info", children: "The change of a CD-ROM is not in effect yet." }), vm.pending_config && _jsxs(Notice, { tone: "info", action: _jsx(ActionButtons, { of: [restart], it: vm }), children: [_jsx("b", { children: "At next start" }), " ", pendingText(vm, vm.pending_config)] })] }));
+/** Says that the VM's current run began after a failure. */
+function RestartNotice({ vm }) {
+    const restarts = useAnswer(may("viewer") && vm.started_ms ? "/summary" : undefined, vm.started_ms).is?.restarts;
+    const own = restarts?.find(({ vms }) => vms.includes(vm.name));
+    if (!own)
+        return null;
+    return _jsxs(Notice, { tone: "info", children: ["The VM was restarted ", _jsx(Age, { at: vm.started_ms }), ", after ", own.host_failed ? `a failure of ${own.host_name}` : `a crash on ${own.host_name}`, ". The guest saw that as a power cut."] });
+}
+const Notices = ({ vm }) => (_jsxs(_Fragment, { children: [vm.reason && _jsx(Notice, { children: _jsx(Text, { of: vm.reason }) }), _jsx(RestartNotice, { vm: vm }), vm.migration_target != null && _jsxs(Notice, { tone: "info", children: ["Migrating to ", hostName(vm.migration_target), "."] }), vm.changing_cdroms && _jsx(Notice, { tone: "info", children: "The change of a CD-ROM is not in effect yet." }), vm.pending_config && _jsxs(Notice, { tone: "info", action: _jsx(ActionButtons, { of: [restart], it: vm }), children: [_jsx("b", { children: "At next start" }), " ", pendingText(vm, vm.pending_config)] })] }));
 export function Machine({ name }) {
     const vm = one("vm", name);
     if (!vm)

@@ -31,9 +31,12 @@ const allowed = (them, it) => them.filter((action) => applies(action, it));
 export const offered = (type, it) => allowed(actionsOn(type), it);
 /** The palette's scope: everything or one object. Undefined while it is closed. */
 export const palette = signal(undefined);
-export const doable = (allowed, it, name) => readOnlyReason.value ? [] : allowed.map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
-/** Opens the palette with only the given actions on one object. */
-const openMenu = (allowed, it, name) => (palette.value = { name, items: doable(allowed, it, "") });
+export const doable = (allowed, it, name) => readOnlyReason.value ? [] : allowed.map((action) => ({ icon: "more", text: name + action.label, isDangerous: action.isDangerous, run: () => startAction(action, it) }));
+/** Opens the palette with only the given actions on one object. The dangerous ones come last. */
+function openMenu(allowed, it, name) {
+    const items = doable(allowed, it, "").sort((a, b) => Number(!!a.isDangerous) - Number(!!b.isDangerous));
+    palette.value = { name, items };
+}
 export const Button = ({ label, isDangerous, run }) => (_jsx("button", { class: isDangerous ? "risky" : "", disabled: !!readOnlyReason.value, title: readOnlyReason.value && `Unavailable: ${readOnlyReason.value}`, onClick: run, children: label }));
 const MenuButton = ({ of, it, name }) => of.length > 0 && (_jsx("button", { class: "bare", "aria-label": `Actions for ${name}`, onClick: () => openMenu(of, it, name), children: _jsx(Icon, { of: "more" }) }));
 /** Number of buttons that fit into a table row. */
@@ -42,7 +45,7 @@ const ROW_BUTTONS = 3;
 export function ActionButtons({ of, it, name }) {
     const offers = allowed(of, it);
     const isCrowded = name !== undefined && offers.length > ROW_BUTTONS;
-    return (_jsxs(_Fragment, { children: [_jsxs("span", { class: name ? "buttons wide" : "buttons", children: [(isCrowded ? offers.slice(0, 1) : offers).map((action) => _jsx(Button, { ...action, run: () => startAction(action, it) }, action.label)), isCrowded && _jsx(MenuButton, { of: offers, it: it, name: name })] }), name && _jsx("span", { class: "narrow", children: _jsx(MenuButton, { of: offers, it: it, name: name }) })] }));
+    return (_jsxs(_Fragment, { children: [_jsxs("span", { class: name ? "buttons wide" : "buttons", children: [(isCrowded ? offers.slice(0, ROW_BUTTONS - 1).filter((action) => !action.isDangerous) : offers).map((action) => _jsx(Button, { ...action, run: () => startAction(action, it) }, action.label)), isCrowded && _jsx(MenuButton, { of: offers, it: it, name: name })] }), name && _jsx("span", { class: "narrow", children: _jsx(MenuButton, { of: offers, it: it, name: name }) })] }));
 }
 export const Buttons = ({ of, it, part }) => (_jsx(ActionButtons, { of: offered(of, it).filter((action) => action.part === part), it: it }));
 /** Action menu for a table row, which has no space for buttons. */
@@ -94,7 +97,9 @@ export const SelectedVms = ({ them }) => (_jsxs(_Fragment, { children: [_jsxs("s
             });
             return names.length > 0 && _jsx(Button, { label: `${verb} ${names.length}…`, isDangerous: isDangerous, run: run }, label);
         })] }));
-export const Creations = ({ of }) => (_jsx(_Fragment, { children: allowed(creations()?.filter((action) => action.type === of) ?? [], undefined).map((action) => (_jsx(Button, { ...action, run: () => startAction(action, undefined) }, action.label))) }));
+/** Returns the allowed actions of a group that needs no object. */
+export const offeredCreations = (of) => allowed(creations()?.filter((action) => action.type === of) ?? [], undefined);
+export const Creations = ({ of }) => (_jsx(_Fragment, { children: offeredCreations(of).map((action) => (_jsx(Button, { ...action, run: () => startAction(action, undefined) }, action.label))) }));
 /** Shows a notification for each of this user's tasks that has just finished. */
 export function notifyFinishedTasks(before, who) {
     for (const task of all("task")) {

@@ -20,5 +20,8 @@ export const Unknown = () => _jsx("span", { class: "dim", title: "There is no cu
 /** A bar for a share of CPU or memory. Its colour warns of a high share, unless that `isHighNormal`. */
 export const LoadBar = ({ percent, label, isHighNormal }) => percent === undefined ? _jsx(Unknown, {}) : (_jsxs("span", { class: "used load", title: label, children: [_jsx("meter", { min: 0, max: 100, ...(!isHighNormal && { low: 80, high: 90, optimum: 0 }), value: percent, "aria-label": label }), _jsxs("span", { children: [Math.round(percent), " %"] })] }));
 export const BACKUP_TONES = {
-    failed: "critical", overdue: "warning", unscheduled: "off", awaited: "info", current: "ok", excepted: "off",
+    failed: "critical", overdue: "warning", unscheduled: "warning", awaited: "info", current: "ok", excepted: "off",
+};
+export const BACKUP_WORDS = {
+    failed: "failed", overdue: "overdue", unscheduled: "without policy", awaited: "awaited", current: "current", excepted: "excepted",
 };

@@ -5,14 +5,15 @@ import { openDialog } from "../shared/dialog.js";
 import { Icon } from "../shared/icons.js";
 import { domainNames } from "../shared/names.js";
 import { Text } from "../shared/parts.js";
-import { hostName } from "../shared/store.js";
+import { go } from "../shared/place.js";
+import { all, hostName } from "../shared/store.js";
 import type { Expulsion, Host, Maintenance, Token } from "../shared/types.js";
 import { giveUp, leavePage } from "./shared.js";
 
 const hostPath = (host: Host) => objectPath("hosts", host);
 
 /** Lists the VMs that maintenance evacuates, with their destinations. */
-const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses_majority, warnings }: Maintenance) => (
+export const EvacuationPlan = ({ of: { vms, degraded_volumes, single_copy_volumes, stop_loses_majority, warnings } }: { of: Maintenance }) => (
   <>
     {vms.length === 0 && <p>No VMs run on this host.</p>}
     <ul>
@@ -40,14 +41,19 @@ function expulsionPlan(plan: Expulsion) {
   );
 }
 
+/** Returns the start of the alarm about a host that is down. */
+const downSince = (host: Host) => all("alarm").find(({ code, subject, ended_ms }) => code === "host-down" && subject.id === String(host.id) && !ended_ms)?.since_ms;
+
 export const hostActions: Action<Host>[] = [
+  { label: "Diagnose", isMain: true, role: "admin", fits: (host) => host.state === "down" && !!downSince(host), run: (host) => go(`/diagnosis?at=${downSince(host)}`) },
   {
     label: "Begin maintenance…", isMain: true, role: "operator", fits: (host) => !host.maintenance && host.state === "up",
     run: (host) =>
       openDialog({
         title: `Evacuate ${host.name} for maintenance?`, about: "Its VMs migrate to other hosts. No VM starts on it until you end maintenance.",
-        plan: async () => evacuationPlan(await dryRun<Maintenance>("PUT", `${hostPath(host)}/maintenance`, { on: true })),
+        plan: async () => <EvacuationPlan of={await dryRun<Maintenance>("PUT", `${hostPath(host)}/maintenance`, { on: true })} />,
         verb: "Begin", request: () => ["PUT", `${hostPath(host)}/maintenance`, { on: true }],
+        done: () => <>The <a href={`/hosts/${host.id}`}>page of {host.name}</a> says when you can switch it off.</>,
       }),
   },
   {

@@ -8,7 +8,7 @@ import { hostActions, hostCreations } from "./hosts.js";
 import { imageActions, imageCreations } from "./images.js";
 import { importCreation } from "./import.js";
 import { networkActions, networkCreations } from "./networks.js";
-import { vmCreations } from "./new-vm.js";
+import { newVmFromImage, vmCreations } from "./new-vm.js";
 import { peopleCreations } from "./people.js";
 import { placementCreations } from "./placement.js";
 import { policyCreation } from "./policies.js";
@@ -26,7 +26,7 @@ export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
   task: taskActions,
   alarm: alarmActions,
   network: networkActions,
-  image: imageActions,
+  image: [newVmFromImage, ...imageActions],
 };
 
 export const creations: Creation[] = [

@@ -1,6 +1,6 @@
 // The forms that create a VM. The first asks how it gets its system, and the second has the fields for that answer.
 // A summary follows.
-import type { Creation, Warned } from "../shared/action.js";
+import type { Action, Creation, Warned } from "../shared/action.js";
 import { type ApiRequest, Refused, dryRun } from "../shared/api.js";
 import { type Field, type Values, openDialog, warn } from "../shared/dialog.js";
 import { bytes, count, exactBytes } from "../shared/format.js";
@@ -10,7 +10,7 @@ import { Text } from "../shared/parts.js";
 import { go } from "../shared/place.js";
 import { WINDOWS } from "../shared/rules.js";
 import { all, one } from "../shared/store.js";
-import type { CreateVm, ImageKind, Template, VmSettings } from "../shared/types.js";
+import type { CreateVm, Image, ImageKind, Template, VmSettings } from "../shared/types.js";
 import { openUpload } from "./images.js";
 import { openImport } from "./import.js";
 import { copies, poolField, withNumbers } from "./shared.js";
@@ -56,7 +56,7 @@ function templateFields(template: Template): Field[] {
     NAME,
     { name: "disk_size", label: "First disk", kind: "size", value: exactBytes(template.disks[0]!.size) },
     setting("cpus"), setting("memory"),
-    { name: "networks", label: "Networks", kind: "several", options: ["user", ...all("network").map((network) => network.name)], hint: `defaults to those of the template: ${networks}` },
+    { name: "networks", label: "Networks", kind: "several", options: ["user", ...all("network").map((network) => network.name)], hint: `Without a tick, the VM gets those of the template: ${networks}.` },
     ...CLOUD_INIT,
     tagsField(),
     { ...setting("high_availability"), isRare: true },
@@ -81,7 +81,7 @@ const FIRMWARE: Field = {
 
 const defaultsFor = (guest: Guest) => (guest === "windows" ? WINDOWS.settings : NEW_SETTINGS);
 
-function fieldsFor(way: Way, guest: Guest): Field[] {
+function fieldsFor({ way, guest, image }: Source): Field[] {
   const isWindows = guest === "windows";
   const asksFirmware = isWindows && way === "disk";
   const settings = settingFields(defaultsFor(guest), true).filter(({ name }) => name !== "windows" && !(asksFirmware && name === "uefi"));
@@ -91,8 +91,8 @@ function fieldsFor(way: Way, guest: Guest): Field[] {
   const isLinux = guest === "linux";
   const candidates: (Field | false)[] = [
     NAME,
-    way === "iso" && setting("cdrom", { label: "ISO", options: imagesOf("iso"), required: true }),
-    way === "disk" && { name: "image", label: "Image", kind: "choice", options: imagesOf("disk"), required: true },
+    way === "iso" && setting("cdrom", { label: "ISO", options: imagesOf("iso"), value: image, required: true }),
+    way === "disk" && { name: "image", label: "Image", kind: "choice", options: imagesOf("disk"), value: image, required: true },
     way === "empty" && setting("boot"),
     way === "disk"
       ? { name: "disk_size", label: "Disk", kind: "size", hint: "like 40G; defaults to the size of the image" }
@@ -152,6 +152,7 @@ function summaryRows(vm: CreateVm, base: VmSettings, template?: Template) {
     Source: source,
     Size: `${count(setting("cpus"), "CPU")}, ${bytes(setting("memory"))} of memory`,
     Disk: [size && bytes(size), vm.copies && count(vm.copies, "copy", "copies"), vm.pool && `pool ${vm.pool}`].filter(Boolean).join(", "),
+    "Extra disk": vm.cloud_init && "a small one with the data for the first boot",
     Networks: chosen.map((network) => (network === "user" ? "user (NAT)" : network)).join(", ") || "none",
     Address: vm.cloud_init?.ip,
     Firmware: [setting("uefi") ? "UEFI" : "BIOS", setting("uefi") && setting("secure_boot") && "Secure Boot", setting("uefi") && setting("tpm") && "TPM"].filter(Boolean).join(", "),
@@ -183,7 +184,13 @@ function showCreated({ warnings }: Warned<object>, { name }: Values) {
 }
 
 /** The answers of the first form. */
-type Source = { way: Way; guest: Guest; template?: string };
+interface Source {
+  way: Way;
+  guest: Guest;
+  template?: string;
+  /** The ISO or disk image that the second form proposes. */
+  image?: string;
+}
 
 function openDetails(source: Source) {
   const { way, guest, template: image = "" } = source;
@@ -193,7 +200,7 @@ function openDetails(source: Source) {
     return openUpload(`The cluster has no finished ${way === "iso" ? "ISO" : "disk image"} yet. Upload one, or download one on the page Images. Then create the VM.`);
   }
   if (way !== "template") {
-    return openDialog({ title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(way, guest), back, ...creation((values) => requestOf(guest, values), defaultsFor(guest)) });
+    return openDialog({ title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(source), back, ...creation((values) => requestOf(guest, values), defaultsFor(guest)) });
   }
 
   const template = one("image", image)?.template;
@@ -214,8 +221,16 @@ function chooseSource(old: Partial<Source> = {}) {
       { name: "template", label: "Template", kind: "choice", options: templates(), value: old.template, isShort: false, when: ({ way }) => way === "template" },
       { name: "guest", label: "Guest system", kind: "one", options: Object.entries(GUESTS), value: old.guest ?? "linux", when: ({ way }) => way !== "template" && way !== "import" },
     ],
-    verb: "Next", act: async (values) => void openDetails(values as Source),
+    verb: "Next", act: async (values) => void openDetails({ image: old.image, ...values } as Source),
   });
 }
+
+/** Begins a new VM with an image as its source. A template answers all questions of the first form. */
+function newVmFrom({ name, kind, template }: Image) {
+  if (template) openDetails({ way: "template", guest: "linux", template: name });
+  else chooseSource({ way: kind, image: name });
+}
+
+export const newVmFromImage: Action<Image> = { label: "New VM…", isMain: true, role: "admin", fits: (image) => !image.task, run: newVmFrom };
 
 export const vmCreations: Creation[] = [{ type: "vm", label: "New VM…", role: "admin", run: () => chooseSource() }];

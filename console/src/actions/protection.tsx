@@ -143,6 +143,10 @@ export const protections = <T extends Identified>(type: SubjectType, fits?: (it:
   { label: "Clone…", role: "admin", fits, run: ({ name, id }) => clone({ type, name, id }) },
   { label: "Change copies…", menu: "Protect", role: "admin", fits, run: ({ name, id }) => setCopies({ type, name, id }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
   { label: "Back up now…", role: "operator", route: "POST /backup-targets/{target}/backups", vm: ({ name }) => nameOfVm({ type, name }), part: "backups", fits, run: ({ name, id }) => void backUp({ type, name, id }).catch(showError) },
+  {
+    label: "Restore from a backup…", menu: "Protect", role: "admin", route: "POST /backup-targets/{target}/backups/{backup}/restore", vm: ({ name }) => nameOfVm({ type, name }), fits,
+    run: ({ name, id }) => go(`${pageOf({ type, name, id })}?tab=backups`),
+  },
   { label: "Add backup policy…", role: "admin", part: "backups", fits, run: ({ name }) => addPolicyFor(type === "vm" ? { vms: [name] } : { volumes: [name] }) },
 ];
 

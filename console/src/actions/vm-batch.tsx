@@ -5,9 +5,9 @@ import { useAnswer } from "../shared/answer.js";
 import { Refused, allPages, callApi, identity } from "../shared/api.js";
 import { type Question, type Values, note, openDialog, showError } from "../shared/dialog.js";
 import { count, now, splitNames } from "../shared/format.js";
+import { tagsField } from "../shared/names.js";
 import { State, Text } from "../shared/parts.js";
 import { type Needs, permits } from "../shared/rights.js";
-import { all } from "../shared/store.js";
 import type { BackupTarget, OwnVmBatch, Vm, VmBatch, VmWork } from "../shared/types.js";
 import { hostChoices } from "./shared.js";
 
@@ -29,7 +29,7 @@ function tagForm(vms: Vm[]): Form {
   return {
     about: "Backup policies, rules and roles can select VMs by tag. A VM that would lose backups keeps its tags.",
     fields: [
-      { name: "add", label: "Add tags", options: tagsOf(all("vm")), hint: "separated by commas" },
+      { ...tagsField(), name: "add", label: "Add tags" },
       ...(present.length ? [{ name: "remove", label: "Remove tags", kind: "several" as const, options: present }] : []),
     ],
     work: (values) => {

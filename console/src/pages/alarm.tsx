@@ -5,6 +5,9 @@ import { time } from "../shared/format.js";
 import { Age, SeverityMark, Text } from "../shared/parts.js";
 import type { Alarm } from "../shared/store.js";
 
+/** The group of actions that ends an alarm, by the alarm's code. */
+const REMEDIES: Record<string, string> = { "ha-disarmed": "arm", "backup-missing": "backup-policy" };
+
 export const AlarmList = ({ of }: { of: Alarm[] }) => (
   <ul class="alarms">
     {of.filter((alarm) => !causeOf(alarm)).map((alarm) => (
@@ -38,7 +41,7 @@ function AlarmItem({ of: alarm, effects }: { of: Alarm; effects: Alarm[] }) {
         <a class="dim" href={`/docs/problems/${code}`} target="_blank" rel="noreferrer">{code}</a>
         <span class="buttons">
           {(subject.type !== "cluster" || page !== "/") && page !== location.pathname && <a class="button" href={page}>Open</a>}
-          {code === "ha-disarmed" && <Creations of="arm" />}
+          {REMEDIES[code] && <Creations of={REMEDIES[code]} />}
           <Buttons of="alarm" it={alarm} />
         </span>
       </span>

@@ -10,7 +10,7 @@ export interface Entry {
 
 /** The replies to one request. */
 export interface Replies {
-  filesystems: { device: string; format: string }[];
+  filesystems: { device: string; format: string; disk?: string | null }[];
   mounts: { path: string; device: string; disk: string | null }[];
   /** The listed path itself, and then its entries. */
   entries: Entry[];

@@ -1,20 +1,21 @@
 // The list of hosts, and the detail page of a host.
+import { EvacuationPlan } from "../actions/hosts.js";
 import { UpdateProgress, UpgradeReminder } from "../actions/update.js";
-import { Creations, BulkActions, ActionMenu } from "../shared/action.js";
+import { Creations, BulkActions, ActionMenu, offeredCreations } from "../shared/action.js";
 import { useAnswer } from "../shared/answer.js";
 import { Charts } from "../shared/charts.js";
-import { bytes, count, time } from "../shared/format.js";
+import { bytes, count, minute, time } from "../shared/format.js";
 import { LoadBar, Unknown, useCurrent } from "../shared/load.js";
 import { Age, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../shared/parts.js";
-import { type Objects, all, cluster } from "../shared/store.js";
+import { type Objects, all, cluster, link } from "../shared/store.js";
 import { Table } from "../shared/table.js";
-import type { Disk, HostLoss, Host, HostDetail, Summary } from "../shared/types.js";
+import type { Disk, HostLoss, Host, HostDetail, Maintenance, Summary } from "../shared/types.js";
 import { FailureDomains } from "./domains.js";
 import { HighAvailability } from "./failover.js";
 import { History } from "./history.js";
 import { ClusterTest, CpuModels } from "./host-hardware.js";
 import { diskState, file, hostColumns, hostState, summaryOf } from "./host-parts.js";
-import { Card, Notice, ObjectPage } from "./object.js";
+import { Card, Menu, Notice, ObjectPage } from "./object.js";
 import { HostedVms } from "./vm-list.js";
 
 /** Describes a drive from its SMART data. */
@@ -29,7 +30,7 @@ export const Hosts = () => <><HostTable summary={useCurrent<Summary>("/summary")
 
 const HostTable = ({ summary }: { summary?: Summary }) => (
   <Table title="Hosts" rows={all("host")} id={(host) => host.id} sort="host" empty="No hosts."
-    tools={<><Creations of="host" /><Creations of="all-hosts" /></>}
+    tools={<><Creations of="host" />{offeredCreations("all-hosts").length > 0 && <Menu label="All hosts" of={offeredCreations("all-hosts")} it={undefined} />}</>}
     many={(hosts) => <BulkActions of="host" them={hosts} name={(host) => host.name} />}
     act={(host) => <ActionMenu of="host" it={host} name={host.name} />}
     columns={[
@@ -83,7 +84,7 @@ const Disks = ({ host }: { host: Host }) => (
     <Table rows={all("disk").filter((disk) => disk.host === host.id)} id={(disk) => disk.id} empty="No disks." sort="path"
       act={(disk: Objects["disk"]) => <ActionMenu of="disk" it={disk} name={file(disk.path)} />}
       columns={[
-        { title: "Path", by: (disk) => disk.path },
+        { title: "Path", by: (disk) => disk.path, show: (disk) => <span title={disk.path}>{disk.path}</span>, shrinks: true },
         { title: "State", by: diskState, show: (disk) => <State of={diskState(disk)} /> },
         { title: "Used", by: (disk) => disk.free, show: (disk) => <UsageBar free={disk.free} size={disk.size} /> },
         { title: "Free", by: (disk) => disk.free, show: (disk) => bytes(disk.free), right: true, wide: true },
@@ -143,6 +144,17 @@ function HardwareTab({ host, detail }: { host: Host; detail?: HostDetail }) {
   );
 }
 
+/** Says whether a host in maintenance may be switched off now. */
+function MaintenanceNotice({ host }: { host: Host }) {
+  const again = [all("vm").filter((vm) => vm.host === host.id).length, cluster.value?.health, ...all("host").map(({ state }) => state), minute.value];
+  const { is: now, wrong } = useAnswer<Maintenance>(`/hosts/${host.id}/maintenance`, again);
+  if (!now || wrong || link.value !== "live") return null;
+
+  const isReady = !now.vms.length && !now.stop_blocks_writes && !now.stop_loses_majority;
+  if (!isReady) return <Notice><b>Do not switch this host off yet.</b> <EvacuationPlan of={now} /></Notice>;
+  return <Notice tone="info"><b>You can switch this host off.</b> It runs no VMs, and all volumes keep working without it. {now.warnings?.map((warning) => <Text of={`${warning} `} />)}</Notice>;
+}
+
 export function HostPage({ id }: { id: string }) {
   const host = all("host").find((host) => String(host.id) === id || host.name === id);
   const detail = useAnswer<HostDetail>(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`).is;
@@ -151,6 +163,7 @@ export function HostPage({ id }: { id: string }) {
   const notices = (
     <>
       {host.fault && <Notice tone="critical"><b>Fault</b> <Text of={host.fault} /></Notice>}
+      {host.maintenance && host.state === "up" && <MaintenanceNotice host={host} />}
       {host.quarantine_reason && <Notice>The host is the last choice for VMs, because {host.quarantine_reason}.</Notice>}
       {!!host.guard?.total && <Notice>The guard has <a href={`/hosts/${host.id}?tab=guard`}>{count(host.guard.total, "open finding")}</a>.</Notice>}
     </>

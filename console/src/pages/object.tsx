@@ -18,7 +18,7 @@ const menuOf = <T,>({ menu, part }: Action<T>) => menu ?? (part === "snapshots" 
 export const unlessReadOnly = () => ({ disabled: !!readOnlyReason.value, title: readOnlyReason.value && `Unavailable: ${readOnlyReason.value}` });
 
 /** A button that opens a list of actions. The dangerous ones come last, below a line. */
-function Menu<T>({ label, of, it }: { label: string; of: Action<T>[]; it: T }) {
+export function Menu<T>({ label, of, it }: { label: string; of: Action<T>[]; it: T }) {
   const [isOpen, setOpen] = useState(false);
   const box = useRef<HTMLDivElement>(null);
   const opener = useRef<HTMLButtonElement>(null);
@@ -133,7 +133,7 @@ export function ObjectPage<N extends ObjectType>({ type, it, name, state, alarms
 export const Notice = ({ tone = "warning", action, children }: { tone?: "info" | "warning" | "critical"; action?: ComponentChildren; children: ComponentChildren }) => (
   <div class={`notice ${tone}`}>
     <Icon of={tone} />
-    <p>{children}</p>
+    <div>{children}</div>
     {action}
   </div>
 );

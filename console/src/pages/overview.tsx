@@ -11,10 +11,10 @@ import { useCurrent } from "../shared/load.js";
 import { Age, Section, State, Text, UsageBar } from "../shared/parts.js";
 import { all, cluster, hostName, lastMessageAt, link, may } from "../shared/store.js";
 import { Table } from "../shared/table.js";
-import type { HostSummary, Pool, Rebuild, Summary } from "../shared/types.js";
+import type { HostSummary, Pool, Rebuild, Restarts, Summary } from "../shared/types.js";
 import { AlarmList } from "./alarm.js";
 import { Progress } from "./frame.js";
-import { hostColumns } from "./host-parts.js";
+import { diskState, hostColumns } from "./host-parts.js";
 import { Figures, Restarted } from "./summary.js";
 
 const shutdownView = lazy(() => import("../actions/shutdown.js"));
@@ -71,6 +71,13 @@ function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting }:
   return waiting ? "waiting for a host or a disk" : "no estimate yet";
 }
 
+/** Returns the alarms that get a banner. Restarts get none if the banners of dead hosts and the table of restarts tell it all. */
+function banners(restarts: Restarts[] = []) {
+  const deadHosts = all("host").filter(({ state }) => state === "down");
+  const isExplained = restarts.length > 0 && restarts.every(({ host_failed, host_name }) => host_failed && deadHosts.some(({ name }) => name === host_name));
+  return alarms.value.filter(({ code }) => !(isExplained && code === "vm-restarted"));
+}
+
 export function Overview() {
   const rebuild = link.value === "live" && cluster.value?.rebuild;
   const summary = useCurrent<Summary>("/summary");
@@ -82,6 +89,7 @@ export function Overview() {
   // The watch stream does not contain the forecasts.
   const forecasts = useList<Pool>("/pools", minute.value).is;
   const fullAt = (pool: Pool) => forecasts?.find(({ name }) => name === pool.name)?.full_ms ?? 0;
+  const absentDisks = all("disk").filter((disk) => diskState(disk) === "unknown").length;
   // An emergency goes before the setup.
   const Setup = may("admin") && shape !== "critical" && setupView.value?.Setup;
   const ShutdownProgress = isShutDown() && shutdownView.value?.ShutdownProgress;
@@ -97,14 +105,14 @@ export function Overview() {
             <a href="/vms">{share(running, wanted, "VM")} running</a> ·{" "}
             <a href="/volumes">{share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume")} healthy</a>
           </p>
-          {rebuild && <p>Rebuild of {count(rebuild.copies, "copy", "copies")}, up to {bytes(rebuild.bytes)}: {outlook(rebuild)}</p>}
+          {rebuild && <p>Rebuild of {count(rebuild.copies, "copy", "copies")}{!rebuild.waiting && `, up to ${bytes(rebuild.bytes)}`}: {outlook(rebuild)}</p>}
         </div>
       </header>
       {ShutdownProgress && <ShutdownProgress />}
-      {alarms.value.length > 0 && <AlarmList of={alarms.value} />}
+      {alarms.value.length > 0 && <AlarmList of={banners(summary?.restarts)} />}
+      <Restarted of={summary?.restarts} />
       {Setup && <Setup />}
       <Figures of={summary} />
-      <Restarted of={summary?.restarts} />
       <Section title="Hosts and disks">
         <Table rows={hosts} id={(host) => host.id} empty="" sort="host" columns={hostColumns(summary)} />
       </Section>
@@ -122,6 +130,7 @@ export function Overview() {
             { title: "Balance", by: (pool) => pool.balance ?? "", show: (pool) => <State of={pool.balance ?? "unknown"} /> },
             { title: "Provisioned", by: (pool) => pool.provisioned, show: (pool) => bytes(pool.provisioned), right: true, wide: true },
           ]} />
+        {absentDisks > 0 && <p class="reason">These figures include {count(absentDisks, "disk")} on a host that is down.</p>}
       </Section>
       <Section title="Tasks" tools={<a href="/tasks">all</a>}>
         <Table rows={tasks} id={(task) => task.id} empty="No tasks yet." sort="-started" texts

@@ -63,14 +63,14 @@ function Opened({ menu }: { menu: "all" | Menu }) {
   };
   const name = menu === "all" ? "Search pages and actions" : menu.name;
   return (
-    <dialog ref={box} class="palette" aria-label={name} onClose={() => (palette.value = undefined)} onClick={(event) => event.target === box.current && box.current?.close()}>
+    <dialog ref={box} class={menu === "all" ? "palette" : "palette actions"} aria-label={name} onClose={() => (palette.value = undefined)} onClick={(event) => event.target === box.current && box.current?.close()}>
       <input role="combobox" aria-expanded="true" aria-controls="found" aria-activedescendant={`found-${at}`} aria-label={name} autofocus
-        placeholder={menu === "all" ? "Search for a host, VM, volume or action" : menu.name} value={words} onKeyDown={press}
+        placeholder={menu === "all" ? "Search for a host, VM, volume or action" : `Actions for ${menu.name}`} value={words} onKeyDown={press}
         onInput={(event) => (setWords(event.currentTarget.value), setAt(0))} />
       <ul id="found" role="listbox" aria-label="Found">
         {found.map((item, index) => (
-          <li key={item.text} id={`found-${index}`} role="option" aria-selected={index === at} onClick={() => choose(item)} onMouseMove={() => setAt(index)}>
-            <Icon of={item.icon} />
+          <li key={item.text} id={`found-${index}`} role="option" class={item.isDangerous ? "risky" : ""} aria-selected={index === at} onClick={() => choose(item)} onMouseMove={() => setAt(index)}>
+            {menu === "all" && <Icon of={item.icon} />}
             {item.text}
           </li>
         ))}

@@ -11,6 +11,7 @@ import { Attempt, Facts, Paused, Section, State, Text } from "../shared/parts.js
 import { all, lastTaskEnd, one, may } from "../shared/store.js";
 import { type Column, Table } from "../shared/table.js";
 import type { BackupPolicy, BackupStatus, Snapshot, SnapshotList } from "../shared/types.js";
+import { StoredBackups } from "./stored-backups.js";
 
 /** Shows a clone's origin, which is `VOLUME` or `VOLUME@SNAPSHOT`. Names an image, or links to the volume if it still exists. */
 export function Origin({ of }: { of: string }) {
@@ -59,23 +60,20 @@ export function BackupSummary({ of, tools }: { of: Named; tools: ComponentChildr
   const policies = useList<BackupPolicy>(may("viewer") ? "/backup-policies" : undefined);
   const policiesOf = (status: BackupStatus) => policies.is?.filter(({ name }) => status.policies.includes(name)) ?? [];
   const schedules = (status: BackupStatus) => policiesOf(status).map(({ name, schedule }) => `${name} (${scheduleText(schedule)})`).join(", ");
-  const link = <a href={`/backups?q=${encodeURIComponent(of.name)}`}>all backups</a>;
   return (
-    <Section title="Backups" tools={<>{tools}{link}</>}>
+    <>
+      <Section title="Backups" tools={tools}><StoredBackups of={of} /></Section>
       {targets.map((it) => (
-        <div key={it.target}>
+        <Section key={it.target} title={`Target ${it.target}`} tools={<ActionButtons of={[...rehearsalActions, ...policiesOf(it).map(changePolicy)]} it={it} />}>
           <Paused by={it.damage} />
           <Facts of={[
-            ["Target", it.target], ["Policy", schedules(it) || planText(it)], ["Verified backup", verifiedText(it)], ["Last backup", it.last_ms ? time(it.last_ms) : "none"],
+            ["Policy", schedules(it) || planText(it)], ["Verified backup", verifiedText(it)], ["Last backup", it.last_ms ? time(it.last_ms) : "none"],
             ["Last attempt", it.attempt && <Attempt of={it.attempt} />], ["Next backup", it.next_ms && time(it.next_ms)],
             ["Last rehearsal", it.type === "vm" ? <LastBoot of={it} /> : undefined],
           ]} />
-          <ActionButtons of={[...rehearsalActions, ...policiesOf(it).map(changePolicy)]} it={it} />
-        </div>
+        </Section>
       ))}
-      {!targets.length && (
-        <p class="empty">{statuses.is ? "Not backed up." : <Text of={statuses.wrong?.message ?? "Loading…"} />}</p>
-      )}
-    </Section>
+      {statuses.wrong && <p class="empty"><Text of={statuses.wrong.message} /></p>}
+    </>
   );
 }

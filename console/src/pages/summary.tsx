@@ -1,7 +1,7 @@
 // The overview's summary of what matters for VMs: CPU, memory, failover capacity, backups and restarts.
 import { Creations } from "../shared/action.js";
 import { bytes, count, time } from "../shared/format.js";
-import { BACKUP_TONES, LoadBar, Unknown } from "../shared/load.js";
+import { BACKUP_TONES, BACKUP_WORDS, LoadBar, Unknown } from "../shared/load.js";
 import { Age, Section, State, Text } from "../shared/parts.js";
 import { all, cluster, hostName, link } from "../shared/store.js";
 import { Table } from "../shared/table.js";
@@ -29,7 +29,7 @@ function Domains({ of: { any_may_fail, exempt, obstacles: [first], spread } }: {
 
 const Backups = ({ of }: { of: ProtectionCount[] }) => (
   <>
-    {of.map(({ state, vms }) => <a key={state} href={`/vms?q=backup:${state}`}><State of={state} tone={BACKUP_TONES[state]}>{count(vms, "VM")} {state}</State></a>)}
+    {of.map(({ state, vms }) => <a key={state} href={`/vms?q=backup:${state}`}><State of={state} tone={BACKUP_TONES[state]}>{count(vms, "VM")} {BACKUP_WORDS[state]}</State></a>)}
     {of.length === 0 && <span class="dim">no VMs yet</span>}
   </>
 );

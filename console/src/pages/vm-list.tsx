@@ -4,7 +4,7 @@ import { BatchButtons, BatchProgress } from "../actions/vm-batch.js";
 import { ActionMenu, Creations, SelectedVms } from "../shared/action.js";
 import { bytes, now, roughSpan, time } from "../shared/format.js";
 import { Icon } from "../shared/icons.js";
-import { BACKUP_TONES, Unknown, useCurrent } from "../shared/load.js";
+import { BACKUP_TONES, BACKUP_WORDS, Unknown, useCurrent } from "../shared/load.js";
 import { Section, State, Text, HostLink } from "../shared/parts.js";
 import { param } from "../shared/place.js";
 import { all, hostName, one, may } from "../shared/store.js";
@@ -42,7 +42,7 @@ const Since = ({ at }: { at: number }) => <time title={time(at)}>{roughSpan(now.
 /** Shows the age of the last backup. A backup that is not current also shows why. */
 const Backup = ({ of: { backup, last_backup_ms } }: { of: VmSummary }) => (
   <State of={backup} tone={BACKUP_TONES[backup]}>
-    <span>{last_backup_ms ? <><Since at={last_backup_ms} />{backup === "current" ? " ago" : `, ${backup}`}</> : backup}</span>
+    <span>{last_backup_ms ? <><Since at={last_backup_ms} />{backup === "current" ? " ago" : `, ${BACKUP_WORDS[backup]}`}</> : BACKUP_WORDS[backup]}</span>
   </State>
 );
 
@@ -81,7 +81,7 @@ function useColumns(): Column<Vm>[] {
       title: "Backup", by: (vm) => summary(vm)?.last_backup_ms ?? 0, keywords: (vm) => [`backup:${summary(vm)?.backup ?? "unknown"}`], wide: true,
       show: (vm) => (summary(vm) ? <Backup of={summary(vm)!} /> : <Unknown />),
     },
-    { title: "Reason", by: (vm) => vm.reason ?? "", show: (vm) => <span title={vm.reason ?? ""}><Text of={vm.reason ?? ""} /></span>, wide: true, rare: true, short: true },
+    { title: "Reason", by: (vm) => vm.reason ?? "", show: (vm) => <span title={vm.reason ?? ""}><Text of={vm.reason ?? ""} /></span>, wide: true, rare: true, shrinks: true },
   ];
 }
 

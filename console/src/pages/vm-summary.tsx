@@ -7,11 +7,11 @@ import { useAnswer } from "../shared/answer.js";
 import { identity } from "../shared/api.js";
 import { Charts } from "../shared/charts.js";
 import { bytes, count, now, time } from "../shared/format.js";
-import { BACKUP_TONES, LoadBar, Unknown, useCurrent } from "../shared/load.js";
+import { BACKUP_TONES, BACKUP_WORDS, LoadBar, Unknown, useCurrent } from "../shared/load.js";
 import { Age, Facts, HostLink, State, Text } from "../shared/parts.js";
 import { permits } from "../shared/rights.js";
 import { hostName, link, may, one } from "../shared/store.js";
-import type { HaStatus, Protection, Thumbnail, Vm, VmSummaries, VmSummary } from "../shared/types.js";
+import type { HaStatus, Thumbnail, Vm, VmSummaries, VmSummary } from "../shared/types.js";
 import { Card } from "./object.js";
 import { Origin } from "./snapshots.js";
 
@@ -65,13 +65,9 @@ function Failover({ vm }: { vm: Vm }) {
   return verdict("ok", "protected", `It restarts elsewhere if ${hostName(vm.host)} fails.`);
 }
 
-const BACKUP_WORDS: Record<Protection, string> = {
-  failed: "failed", overdue: "overdue", unscheduled: "no policy covers it", awaited: "first backup awaited", current: "protected", excepted: "excepted",
-};
-
 const Backups = ({ vm, of: { backup, last_backup_ms } }: { vm: Vm; of: VmSummary }) => (
   <>
-    <State of={backup} tone={backup === "unscheduled" ? "warning" : BACKUP_TONES[backup]}>{BACKUP_WORDS[backup]}</State>
+    <State of={backup} tone={BACKUP_TONES[backup]}>{BACKUP_WORDS[backup]}</State>
     <small><a href={`/vms/${vm.name}?tab=backups`}>{last_backup_ms ? <>Last backup <Age at={last_backup_ms} /></> : "No backup yet"}</a></small>
   </>
 );

@@ -2,18 +2,28 @@
 import { pendingText } from "../actions/vm-settings.js";
 import { restart } from "../actions/vms.js";
 import { ActionButtons, Buttons } from "../shared/action.js";
-import { NotFound, State, Text } from "../shared/parts.js";
-import { hostName, one } from "../shared/store.js";
-import type { Vm } from "../shared/types.js";
+import { useAnswer } from "../shared/answer.js";
+import { Age, NotFound, State, Text } from "../shared/parts.js";
+import { hostName, may, one } from "../shared/store.js";
+import type { Summary, Vm } from "../shared/types.js";
 import { History } from "./history.js";
 import { Notice, ObjectPage } from "./object.js";
 import { BackupSummary, Snapshots } from "./snapshots.js";
 import { VmHardwareTab } from "./vm-hardware.js";
 import { VmSummaryTab } from "./vm-summary.js";
 
+/** Says that the VM's current run began after a failure. */
+function RestartNotice({ vm }: { vm: Vm }) {
+  const restarts = useAnswer<Summary>(may("viewer") && vm.started_ms ? "/summary" : undefined, vm.started_ms).is?.restarts;
+  const own = restarts?.find(({ vms }) => vms.includes(vm.name));
+  if (!own) return null;
+  return <Notice tone="info">The VM was restarted <Age at={vm.started_ms} />, after {own.host_failed ? `a failure of ${own.host_name}` : `a crash on ${own.host_name}`}. The guest saw that as a power cut.</Notice>;
+}
+
 const Notices = ({ vm }: { vm: Vm }) => (
   <>
     {vm.reason && <Notice><Text of={vm.reason} /></Notice>}
+    <RestartNotice vm={vm} />
     {vm.migration_target != null && <Notice tone="info">Migrating to {hostName(vm.migration_target)}.</Notice>}
     {vm.changing_cdroms && <Notice tone="info">The change of a CD-ROM is not in effect yet.</Notice>}
     {vm.pending_config && <Notice tone="info" action={<ActionButtons of={[restart]} it={vm} />}><b>At next start</b> {pendingText(vm, vm.pending_config)}</Notice>}

@@ -70,14 +70,18 @@ export const palette = signal<"all" | Menu | undefined>(undefined);
 export interface Item {
   icon: Shape;
   text: string;
+  isDangerous?: boolean;
   run: () => void;
 }
 
 export const doable = <T,>(allowed: Action<T>[], it: T, name: string): Item[] =>
-  readOnlyReason.value ? [] : allowed.map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
+  readOnlyReason.value ? [] : allowed.map((action) => ({ icon: "more", text: name + action.label, isDangerous: action.isDangerous, run: () => startAction(action, it) }));
 
-/** Opens the palette with only the given actions on one object. */
-const openMenu = <T,>(allowed: Action<T>[], it: T, name: string) => (palette.value = { name, items: doable(allowed, it, "") });
+/** Opens the palette with only the given actions on one object. The dangerous ones come last. */
+function openMenu<T>(allowed: Action<T>[], it: T, name: string) {
+  const items = doable(allowed, it, "").sort((a, b) => Number(!!a.isDangerous) - Number(!!b.isDangerous));
+  palette.value = { name, items };
+}
 
 export const Button = ({ label, isDangerous, run }: { label: string; isDangerous?: boolean; run: () => void }) => (
   <button class={isDangerous ? "risky" : ""} disabled={!!readOnlyReason.value} title={readOnlyReason.value && `Unavailable: ${readOnlyReason.value}`} onClick={run}>
@@ -102,7 +106,7 @@ export function ActionButtons<T>({ of, it, name }: { of: Action<T>[]; it: T; nam
   return (
     <>
       <span class={name ? "buttons wide" : "buttons"}>
-        {(isCrowded ? offers.slice(0, 1) : offers).map((action) => <Button key={action.label} {...action} run={() => startAction(action, it)} />)}
+        {(isCrowded ? offers.slice(0, ROW_BUTTONS - 1).filter((action) => !action.isDangerous) : offers).map((action) => <Button key={action.label} {...action} run={() => startAction(action, it)} />)}
         {isCrowded && <MenuButton of={offers} it={it} name={name} />}
       </span>
       {name && <span class="narrow"><MenuButton of={offers} it={it} name={name} /></span>}
@@ -181,9 +185,12 @@ export const SelectedVms = ({ them }: { them: Vm[] }) => (
   </>
 );
 
+/** Returns the allowed actions of a group that needs no object. */
+export const offeredCreations = (of: string) => allowed(creations()?.filter((action) => action.type === of) ?? [], undefined);
+
 export const Creations = ({ of }: { of: string }) => (
   <>
-    {allowed(creations()?.filter((action) => action.type === of) ?? [], undefined).map((action) => (
+    {offeredCreations(of).map((action) => (
       <Button key={action.label} {...action} run={() => startAction(action, undefined)} />
     ))}
   </>

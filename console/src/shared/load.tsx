@@ -31,5 +31,9 @@ export const LoadBar = ({ percent, label, isHighNormal }: { percent?: number; la
   );
 
 export const BACKUP_TONES = {
-  failed: "critical", overdue: "warning", unscheduled: "off", awaited: "info", current: "ok", excepted: "off",
+  failed: "critical", overdue: "warning", unscheduled: "warning", awaited: "info", current: "ok", excepted: "off",
 } as const satisfies Record<Protection, string>;
+
+export const BACKUP_WORDS: Record<Protection, string> = {
+  failed: "failed", overdue: "overdue", unscheduled: "without policy", awaited: "awaited", current: "current", excepted: "excepted",
+};

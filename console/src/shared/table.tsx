@@ -13,6 +13,8 @@ export interface Column<T> {
   keywords?: (it: T) => string[];
   /** Cuts long values short, in a table with many columns. */
   short?: boolean;
+  /** Gives up its width when the table would otherwise be wider than the window. */
+  shrinks?: boolean;
   /** Aligns the column to the right, for numbers. */
   right?: boolean;
   /** Hides the column on narrow screens. */
@@ -53,6 +55,8 @@ interface Props<T> {
   empty: ComponentChildren;
   /** The page heading, if the table is the whole page. A title also enables the search field. */
   title?: string;
+  /** Content between the heading and the rows. */
+  subtitle?: ComponentChildren;
   tools?: ComponentChildren;
   /** Renders the bulk actions for the listed rows. */
   many?: (found: T[]) => ComponentChildren;
@@ -150,6 +154,7 @@ export function Table<T>(props: Props<T>) {
           <span class="tools">{props.many?.(shown)}{props.tools}</span>
         </header>
       )}
+      {props.subtitle}
       {shown.length ? (
         <table class={props.texts ? "texts" : ""} aria-rowcount={lines.length + 1}>
           <thead>
@@ -197,7 +202,7 @@ function Head<T>({ column, by, canSort }: { column: Column<T>; by: string; canSo
   );
 }
 
-const kind = <T,>({ right, wide, grow, short }: Column<T>) => [right && "right", wide && "wide", grow && "grow", short && "short"].filter(Boolean).join(" ");
+const kind = <T,>({ right, wide, grow, short, shrinks }: Column<T>) => [right && "right", wide && "wide", grow && "grow", short && "short", shrinks && "shrinks"].filter(Boolean).join(" ");
 
 /** A filter that lists a column's values with their row counts. */
 function Picker<T>({ rows, facet, picked }: { rows: T[]; facet: Column<T>; picked: string }) {

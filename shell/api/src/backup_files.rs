@@ -62,6 +62,9 @@ pub struct Filesystem {
     pub device: String,
     /// Type, such as `ext4`.
     pub format: String,
+    /// Name of the volume that has the file system, if that is known.
+    #[serde(default)]
+    pub disk: Option<String>,
 }
 
 /// The origin of the files below a path.

@@ -190,7 +190,7 @@ fn the_console_finds_vms_and_starts_the_selected_ones_with_one_request() {
 
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "operator"));
-    browser.wait_text(&["3 VMs unscheduled"]);
+    browser.wait_text(&["3 VMs without policy"]);
     assert!(!browser.text().contains("Disarm"), "the overview does not offer it");
     browser.evaluate("document.querySelector('nav a[href=\"/hosts\"]').click()");
     click(&mut browser, "main", "Disarm high availability…");
@@ -283,7 +283,11 @@ fn the_console_names_what_is_missing_and_queues_work_for_a_group_of_vms() {
     assert_eq!(cluster.request(1, "GET", "/v1/backup-targets/nas/backups").expect("a list")["total"], 2);
 
     click(&mut browser, ".selection", "Tag 2…");
-    submit(&mut browser, "field('add').value = 'shop'", "Tag");
+    click_on(&mut browser, "#field-add");
+    browser.evaluate("document.querySelector('#field-add').focus()");
+    browser.write("shop");
+    browser.press("Enter", false);
+    click(&mut browser, "dialog[open]", "Tag");
     browser.wait_text(&["Tags: 2 of 2 VMs done"]);
     assert_eq!(cluster.vm("web")["tags"], serde_json::json!(["prod", "shop"]));
 
@@ -304,6 +308,22 @@ fn the_console_names_what_is_missing_and_queues_work_for_a_group_of_vms() {
     browser.open(&format!("https://{}:7402/vms", cluster.address(1)));
     click(&mut browser, ".batch", "Close");
     until("the result is gone", LIMIT, || !browser.text().contains("VMs done"));
+
+    // The page of a VM leads to its own backups, and to no others.
+    browser.open(&format!("https://{}:7402/vms/web", cluster.address(1)));
+    choose(&mut browser, "Protect", "Restore from a backup…");
+    browser.wait_text(&["Restore files…"]);
+    let names = "[...document.querySelectorAll('main tbody td:first-child')].map((cell) => cell.innerText).join()";
+    assert_eq!(browser.evaluate(names), "web");
+    click(&mut browser, "main", "Restore…");
+    submit(&mut browser, "", "Restore");
+    until("the VM is restored", LIMIT, || cluster.try_cli(1, &["vm", "show", "web-restored"]).is_ok());
+
+    // The only host holds the only copies, so it must not be switched off.
+    browser.open(&format!("https://{}:7402/hosts/1", cluster.address(1)));
+    click(&mut browser, "header.page", "Begin maintenance…");
+    click(&mut browser, "dialog[open]", "Begin");
+    browser.wait_text(&["Do not switch this host off yet", "have their only copy on this host"]);
 }
 
 #[test]

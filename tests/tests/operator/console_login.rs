@@ -66,8 +66,8 @@ fn assert_sees_only_the_office(carol: &mut Browser) {
     for (tab, words) in [
         ("hardware", &["Boot order"][..]),
         ("snapshots", &["No snapshots", "Take snapshot…"]),
-        ("backups", &["Not backed up"]),
-        ("summary", &["Failover", "no policy covers it"]),
+        ("backups", &["No backups yet"]),
+        ("summary", &["Failover", "without policy"]),
     ] {
         open_tab(carol, tab);
         carol.wait_text(words);

@@ -82,7 +82,8 @@ impl<'a, 'r> Browser<'a, 'r> {
         let mut filesystems = pairs(&self.fish.ask("list-filesystems", &[])?);
         filesystems.retain(|(_, format)| !["swap", "unknown"].contains(&format.as_str()));
         for (device, format) in filesystems.iter().cloned() {
-            send(self.client, &FileReply::Filesystem(Filesystem { device, format }))?;
+            let disk = self.layout.disk_of(&device).cloned();
+            send(self.client, &FileReply::Filesystem(Filesystem { device, format, disk }))?;
         }
 
         let as_root = |device| Mounts::from([("/".into(), Ok(device))]);
@@ -100,6 +101,12 @@ impl<'a, 'r> Browser<'a, 'r> {
             if let Ok(name) = &device {
                 match self.fish.ask("mount-ro", &[&unescape(name), &unescape(&path)]) {
                     Err(Fault::Refused(why)) if path != "/" => device = Err(why),
+                    Err(Fault::Refused(why)) => {
+                        return Err(Fault::Refused(format!(
+                            "cannot read the file system on {name} ({why}); the host's kernel may lack its driver, \
+                             or it is damaged; restore the disk instead, and attach it to a virtual machine"
+                        )));
+                    }
                     other => _ = other?,
                 }
             }
