@@ -86,6 +86,8 @@ Development:
                    above 2048 only gzip files are used; 10240 needs 1.7 GB of space and several minutes
   bench import     compare an import over SSH with scp, through a line with a round trip of 20 ms (see --help)
   bench rebuild    compare the rebuild of a lost disk with four and eight hosts, and a client with and without one
+  bench sharing    measure a quiet volume beside busy ones, a backup and a restore (needs root; 6 minutes)
+  bench steady     write until the journals have wrapped ten times, and report the worst second
   bench locality   compare requests through a host with a copy and through a host without one (needs root)
   bench migration  compare a live migration with QEMU's own, or measure the storage beside it (--mbit 1000)
   bench size       compare volumes of 16 GiB and 16 TiB that hold the same data (needs root)

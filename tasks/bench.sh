@@ -22,8 +22,8 @@ bench() {
     fi
 
     if [ "${1:-}" = migration ]; then install_packages qemu-system-x86 openssl iproute2 >&2; fi
-    if [ "${1:-}" = size ]; then
-        install_packages qemu-system-x86 >&2
+    if [ "${1:-}" = size ]; then install_packages qemu-system-x86 >&2; fi
+    if [ "${1:-}" = size ] || [ "${1:-}" = sharing ]; then
         # shellcheck disable=SC2086 # a list of words
         [ -n "${HOLDFAST_BIN:-}" ] || { install_packages $BUILD_PACKAGES; install_toolchain; use_release_build $BACKUP_WORKER; } >&2
     fi

@@ -22,8 +22,11 @@ mod report;
 mod row;
 mod run;
 mod shards;
+mod sharing;
 mod size;
 mod sparse;
+mod steady;
+mod throttled;
 
 use clap::Parser;
 use counts::Counts;
@@ -116,6 +119,8 @@ enum Mode {
     /// Compare requests through a host with a copy and through a host without one (needs root)
     Locality(locality::Options),
     Size(size::Options),
+    Sharing(sharing::Options),
+    Steady(steady::Options),
 }
 
 fn shard_count() -> clap::builder::RangedI64ValueParser<u8> {
@@ -234,6 +239,12 @@ fn measure(arguments: &Arguments) -> Result<String, BenchError> {
     }
     if let Some(Mode::Size(options)) = &arguments.mode {
         return size::measure(options, &binary()?, arguments.folder()?.path(), arguments.json);
+    }
+    if let Some(Mode::Sharing(options)) = &arguments.mode {
+        return sharing::measure(options, &binary()?, arguments.folder()?.path(), arguments.json);
+    }
+    if let Some(Mode::Steady(options)) = arguments.mode {
+        return steady::measure(options, &binary()?, arguments.folder()?.path(), arguments.json);
     }
     if let Some(shards) = arguments.shards {
         return measure_shards(arguments, shards);

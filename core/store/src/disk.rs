@@ -6,7 +6,7 @@
 
 use crate::api::{DiskActivity, StoreConfig, StoreEvent, StoreOutput, Usage};
 use crate::closing::Closing;
-use crate::device::{Device, Purpose};
+use crate::device::{Device, Flow, Purpose};
 use crate::hinted_map::HintedMap;
 use crate::jobs::{JobKind, Jobs};
 use crate::journal::Journal;
@@ -84,12 +84,15 @@ impl Disk {
             return;
         }
 
-        // Tell the device whether clients use it, because resyncs then yield to them.
+        // Tell the device whether clients use it, so that they get their share.
         let is_client = match &order {
             StoreOrder::Append { records, .. } => records.iter().any(|record| record.is_client_io()),
             other => matches!(other, StoreOrder::Read { .. }),
         };
-        self.device.note_order(now, is_client || token.source == OrderSource::Reader);
+        self.device.set_time(now);
+        if is_client || token.source == OrderSource::Reader {
+            self.device.note_client(Flow::of_client(key, matches!(order, StoreOrder::Snapshot(_))));
+        }
 
         match order {
             // An image needs the journal only if its copy has no state entry yet. This copy has one.
@@ -208,11 +211,13 @@ impl Disk {
 
     /// Starts a journal batch, a superblock write and a writeback round, if they are due.
     fn start_work(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
+        self.device.set_time(now);
         self.expire_reservations(now);
         self.resume_round(now, out);
         self.unpin_retired_locations(out);
         self.queue_deferred_entries();
         self.admit_waiting(out);
+        self.admit_in_turns(out);
         self.reclaim_journal(out);
         self.resume_settled_jobs(out);
         self.advance_closing(now);

@@ -30,6 +30,7 @@ mod closing;
 mod device;
 mod disk;
 mod extents;
+mod fair_queue;
 pub mod format;
 mod hinted_map;
 mod jobs;

@@ -16,6 +16,10 @@ use holdfast_types::{
 /// snapshots, and admit such work a part at a time (docs/decisions/0094).
 const DISCARD_PART_BYTES: u64 = 8 << 20;
 
+/// Maximum length of a part that writes. A disk's journal takes a part as a whole, so the writes of other volumes wait for it
+/// (docs/decisions/0190).
+const WRITE_PART_BYTES: u64 = 128 << 10;
+
 /// The part of a request that addresses a single segment.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Piece {
@@ -46,6 +50,7 @@ pub fn split(request: BlockRequest, volume_size: u64, had_snapshots: bool) -> Re
         BlockRequest::Write { offset, data } => {
             let mut data = Cursor { pieces: data, piece: 0, at: 0 };
             spans(offset, len, MAX_RECORD_BYTES as u64)
+                .flat_map(write_parts)
                 .map(|(segment, offset, len)| {
                     let data = data.take(len as usize);
                     Piece { segment, op: SegmentOp::Write { offset, data } }
@@ -97,6 +102,18 @@ fn spans(offset: u64, len: u64, most: u64) -> impl Iterator<Item = (u32, u64, u6
             at = stop;
             span
         })
+    })
+}
+
+/// Cuts a span of [`spans`] into parts of at most [`WRITE_PART_BYTES`], plus the rest of its first block. No block is
+/// divided, because both parts would have to read it.
+fn write_parts((segment, offset, len): (u32, u64, u64)) -> impl Iterator<Item = (u32, u64, u64)> {
+    let end = offset + len;
+    let mut at = offset;
+    core::iter::from_fn(move || {
+        let start = at;
+        at = (start + WRITE_PART_BYTES).next_multiple_of(BLOCK_BYTES as u64).min(end);
+        (start < end).then_some((segment, start, at - start))
     })
 }
 
@@ -183,6 +200,19 @@ mod tests {
         let SegmentOp::Write { offset, data } = &pieces[1].op else { panic!("not a write") };
         assert_eq!((pieces[1].segment, *offset), (1, 0));
         assert_eq!(data.iter().map(|d| (d[0], d.len())).collect::<Vec<_>>(), [(2, 4096)]);
+    }
+
+    #[test]
+    fn a_long_write_is_cut_into_parts_that_divide_no_block() {
+        let data = vec![Bytes::from(vec![1u8; 3 * WRITE_PART_BYTES as usize])];
+        let pieces = split(BlockRequest::Write { offset: 512, data }, SEGMENT_BYTES).unwrap();
+        let span = |piece: &Piece| match &piece.op {
+            SegmentOp::Write { offset, data } => (*offset, data.iter().map(|part| part.len() as u64).sum()),
+            _ => panic!("not a write"),
+        };
+        let part = WRITE_PART_BYTES;
+        let expected = [(512, part + 3584), (part + 4096, part), (2 * part + 4096, part - 3584)];
+        assert_eq!(Vec::from_iter(pieces.iter().map(span)), expected);
     }
 
     #[test]

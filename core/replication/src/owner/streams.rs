@@ -12,8 +12,9 @@ use crate::message::Body;
 use alloc::vec::Vec;
 use holdfast_types::{Lsn, ReplicaRef, StoreOrder, StoreOutcome, StoreRefusal, Time};
 
-/// Maximum bytes of data per append.
-const APPEND_BYTES: usize = 4 << 20;
+/// Maximum bytes of data per append, unless it has only one record. A store takes an append as a whole, so a larger one
+/// would delay the other volumes on its disk (docs/decisions/0190).
+const APPEND_BYTES: usize = 16 << 10;
 /// Maximum number of records per append.
 pub(super) const APPEND_RECORDS: usize = 1024;
 /// Bytes per read from the local store for a lagging copy.

@@ -1,16 +1,17 @@
 //! The requests in flight on a disk, and what their completions show about the device's health.
 
-mod background;
 mod failed_reads;
 mod no_space;
 mod overtaken;
 mod pace;
+mod sharing;
 mod silence;
 mod unreadable;
 
 pub(crate) use failed_reads::FailedReads;
 pub(crate) use no_space::WriteRetries;
 pub use pace::{CLEAN_PERIODS, SLOW_FROM};
+pub(crate) use sharing::Flow;
 pub use silence::SILENT_AFTER;
 pub(crate) use silence::SilenceDetector;
 pub(crate) use unreadable::{UNREADABLE, is_medium_error};
@@ -21,13 +22,13 @@ use crate::journal::ScrubRead;
 use crate::writeback::{PageRead, RoundOrder};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use background::Background;
 use bytes::Bytes;
 use holdfast_types::{
     DequeMap, DiskDone, DiskFault, DiskOrder, DiskOrderKind, DiskToken, Duration, Time, earliest,
 };
 use overtaken::Reads;
 use pace::LatencyMonitor;
+use sharing::Sharing;
 
 /// The purpose of a disk I/O request.
 #[derive(Debug)]
@@ -61,7 +62,7 @@ pub(crate) struct Device {
     last_token: u64,
     /// The requests in flight. A read also has its disk offset and its length.
     in_flight: DequeMap<DiskToken, (Purpose, Option<(u64, usize)>)>,
-    background: Background,
+    sharing: Sharing,
     reads: Reads,
     failed_reads: FailedReads,
     silence: SilenceDetector,
@@ -78,7 +79,7 @@ impl Device {
         Self {
             last_token,
             in_flight: DequeMap::default(),
-            background: Background::default(),
+            sharing: Sharing::default(),
             reads: Reads::default(),
             failed_reads: FailedReads::default(),
             silence: SilenceDetector::default(),
@@ -96,24 +97,53 @@ impl Device {
         self.issue(order, out);
     }
 
-    /// Queues a piece of a resync's I/O. The piece is submitted when its turn comes (`background.rs`).
-    pub(crate) fn submit_piece(&mut self, kind: DiskOrderKind, purpose: Purpose, out: &mut Vec<StoreOutput>) {
+    /// Submits a piece of a flow's I/O when its turn comes (`sharing.rs`).
+    pub(crate) fn submit_piece(
+        &mut self,
+        flow: Flow,
+        kind: DiskOrderKind,
+        purpose: Purpose,
+        out: &mut Vec<StoreOutput>,
+    ) {
         let piece = self.register(kind, purpose);
-        self.background.hold(piece);
-        self.release_pieces(out);
+        match self.sharing.submit(flow, piece) {
+            Some(piece) => self.issue(piece, out),
+            None => self.release_pieces(out),
+        }
     }
 
-    pub(crate) fn note_order(&mut self, now: Time, is_client: bool) {
-        self.background.note_order(now, is_client);
+    /// Sets the time at which the following requests are submitted.
+    pub(crate) fn set_time(&mut self, now: Time) {
+        self.sharing.set_time(now);
     }
 
-    /// Returns the maximum size of a resync's pieces.
-    pub(crate) fn piece_blocks(&self) -> usize {
-        self.background.piece_blocks()
+    pub(crate) fn note_client(&mut self, flow: Flow) {
+        self.sharing.note_client(flow);
+    }
+
+    /// Returns the maximum number of blocks in a request of `flow`.
+    pub(crate) fn piece_blocks(&self, flow: Flow) -> usize {
+        self.sharing.piece_blocks(flow)
+    }
+
+    /// Returns the bytes of appends that the next journal batch should take, or `None` if the disk is not shared.
+    pub(crate) fn batch_limit(&self) -> Option<u64> {
+        self.sharing.is_shared().then(|| self.sharing.batch_bytes())
+    }
+
+    /// Notes that the journal submits a batch. `bytes` includes the data that bypasses the ring.
+    pub(crate) fn batch_began(&mut self, bytes: u64) {
+        self.sharing.batch_began(bytes);
+    }
+
+    /// Notes that the journal's batch has become durable after the time `took`.
+    pub(crate) fn batch_ended(&mut self, now: Time, took: Duration, out: &mut Vec<StoreOutput>) {
+        self.sharing.batch_ended();
+        self.note_write(now, took, out);
     }
 
     fn release_pieces(&mut self, out: &mut Vec<StoreOutput>) {
-        while let Some(piece) = self.background.release() {
+        while let Some(piece) = self.sharing.release() {
             self.issue(piece, out);
         }
     }
@@ -153,7 +183,8 @@ impl Device {
         done: &DiskDone,
         out: &mut Vec<StoreOutput>,
     ) -> Result<Option<(Purpose, bool)>, DiskFault> {
-        self.background.completed(now, done.token);
+        self.sharing.set_time(now);
+        self.sharing.completed(done.token);
         self.release_pieces(out);
         if self.retries.will_retry(now, done, out) {
             self.silence.completed(now, false, out);
@@ -192,7 +223,7 @@ impl Device {
 
     /// Marks the device as failed until it is opened again. Returns false if it had failed before.
     pub(crate) fn fail(&mut self) -> bool {
-        (self.silence, self.retries, self.background) = Default::default();
+        (self.silence, self.retries, self.sharing) = Default::default();
         !core::mem::replace(&mut self.has_failed, true)
     }
 

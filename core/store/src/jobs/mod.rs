@@ -12,7 +12,7 @@ pub(crate) mod slot;
 pub(crate) use log::needs_data_read;
 
 use crate::api::StoreOutput;
-use crate::device::Purpose;
+use crate::device::{Flow, Purpose};
 use crate::disk::{Disk, bad_image_blocks, refuse};
 use crate::layout::BLOCK;
 use crate::segment::{ExtentEntry, Segment};
@@ -324,11 +324,13 @@ impl Disk {
     pub(crate) fn submit_reads(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
 
-        // Skip the slots that are being read already. A resync reads in small pieces, so that it does not delay clients.
+        // Skip the slots that are being read already. A shared disk is read in small pieces, so that no flow delays the others.
         let busy: BTreeSet<usize> = job.reads.values().flatten().copied().collect();
         let is_resync = matches!(job.kind, JobKind::Image { .. } | JobKind::Digest { .. })
             && job.is_for_resync(self.segments.get(&job.key));
-        let longest = if is_resync { self.device.piece_blocks() } else { usize::MAX };
+        let reads_snapshots = matches!(job.kind, JobKind::Snapshot(_));
+        let flow = if is_resync { Flow::Resync } else { Flow::of_client(job.key, reads_snapshots) };
+        let longest = self.device.piece_blocks(flow);
 
         // Group the slots into runs of adjacent disk blocks. A run is its disk offset and the indices of its slots.
         let mut runs: Vec<(u64, Vec<usize>)> = Vec::new();
@@ -362,10 +364,7 @@ impl Disk {
         for (read, offset, len) in orders {
             let kind = DiskOrderKind::Read { offset, len };
             let purpose = Purpose::Blocks { job: id, read };
-            match is_resync {
-                true => self.device.submit_piece(kind, purpose, out),
-                false => self.device.submit(kind, purpose, out),
-            }
+            self.device.submit_piece(flow, kind, purpose, out);
         }
     }
 

@@ -4,11 +4,15 @@
 //! A volume may have only as much data waiting for writeback as the ring has spare. A guest that writes faster than
 //! the disk therefore waits while there is still room for the others (Choudhury and Hahne, "Dynamic queue length
 //! thresholds for shared-memory packet switches", 1998).
+//!
+//! On a shared disk, appends also wait here for the next batch. The volumes then take turns until that batch is full, so
+//! the journal's own queue stays short, and keeps its order (`device/sharing.rs`).
 
 use super::ledger::{SMALL_ENTRY_COST, dedup_bytes, entry_cost, record_charge, record_cost, shared_cost};
 use super::ledger::{state_bytes, state_charge};
 use crate::api::{StoreEvent, StoreOutput};
 use crate::disk::{Disk, refuse};
+use crate::fair_queue::FairQueue;
 use crate::segment::Segment;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -16,13 +20,20 @@ use holdfast_types::{OrderToken, Record, SegmentKey, StoreOrder, StoreRefusal, V
 
 /// Maximum bytes of data in waiting requests. Further appends are refused, and their owners retry.
 const MAX_WAITING_BYTES: usize = 64 << 20;
+/// Bytes of waiting data from which appends no longer wait for the next batch, because that would lead to refusals.
+const SPILL_BYTES: usize = MAX_WAITING_BYTES / 8 * 7;
+
+/// The waiting requests of one copy, in their order.
+type Orders = VecDeque<(OrderToken, StoreOrder)>;
 
 /// The requests that wait for admission.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
-    orders: BTreeMap<SegmentKey, VecDeque<(OrderToken, StoreOrder)>>,
-    /// The keys of `orders`, in the order of their turns.
+    orders: BTreeMap<SegmentKey, Orders>,
+    /// The keys of `orders` that wait for room in the ring, in the order of their turns.
     turns: VecDeque<SegmentKey>,
+    /// The other keys of `orders`, which wait for the next batch. A key may stay after its requests were refused.
+    next_batch: FairQueue<VolumeId, SegmentKey>,
     bytes: usize,
     /// True if a request waits for room in the ring. Appends with data then wait behind it.
     pub is_short: bool,
@@ -47,6 +58,13 @@ impl Waiting {
         let queue = self.orders.entry(key).or_default();
         self.turns.extend(queue.is_empty().then_some(key));
         queue.push_back((token, order));
+    }
+
+    /// Lets a copy wait for its volume's turn. `queue` has the copy's requests, and is not in `orders`.
+    fn await_batch(&mut self, key: SegmentKey, queue: Orders) {
+        let Some((_, first)) = queue.front() else { return };
+        self.next_batch.push(key.segment.volume, data_bytes(first) as u64, key);
+        self.orders.insert(key, queue);
     }
 
     /// Removes the copy's requests for which `which` is true.
@@ -121,6 +139,10 @@ impl Disk {
         let verdict = match self.refusing.get(&key).filter(|_| is_append(&order)) {
             Some(refusal) => Verdict::Refuse(*refusal),
             None if self.journal.waiting.orders.contains_key(&key) => Verdict::Wait,
+            None if self.must_await_batch(&order) => {
+                self.journal.waiting.bytes += data_bytes(&order);
+                return self.journal.waiting.await_batch(key, VecDeque::from([(token, order)]));
+            }
             None => self.judge(key, &order, out),
         };
         let bytes = data_bytes(&order);
@@ -137,6 +159,18 @@ impl Disk {
         };
         self.refusing.extend(is_append(&order).then_some((key, refusal)));
         refuse(key, token, refusal, out);
+    }
+
+    /// Returns true if a request must wait until the next batch is built, and its volume has its turn.
+    fn must_await_batch(&self, order: &StoreOrder) -> bool {
+        self.batch_limit().is_some() && data_bytes(order) > 0
+    }
+
+    /// Returns the bytes of appends that the next batch should take, or `None` if no append should wait for its turn.
+    fn batch_limit(&self) -> Option<u64> {
+        // A batch that the disk cannot store may last for long. The appends behind it must be judged, and refused.
+        let can_wait = self.journal.waiting.bytes < SPILL_BYTES && !self.device.is_backing_full();
+        self.device.batch_limit().filter(|_| can_wait)
     }
 
     /// Decides whether a request that writes to the journal is accepted, must wait, or is refused. Its `cost` is the room
@@ -232,6 +266,14 @@ impl Disk {
         let mut passed = VecDeque::new();
         while let Some(key) = self.journal.waiting.turns.pop_front() {
             let Some(mut queue) = self.journal.waiting.orders.remove(&key) else { continue };
+            let has_room = |(_, order): &(_, _)| {
+                self.must_await_batch(order) && self.judge(key, order, out) == Verdict::Accept
+            };
+            if queue.front().is_some_and(has_room) {
+                self.journal.waiting.await_batch(key, queue);
+                continue;
+            }
+
             let is_admitted = self.admit_first(key, &mut queue, out);
             if !queue.is_empty() {
                 self.journal.waiting.orders.insert(key, queue);
@@ -242,13 +284,37 @@ impl Disk {
         self.journal.waiting.were = (false, false);
     }
 
+    /// Fills the next batch with the requests that wait for it. The volumes take turns.
+    pub(crate) fn admit_in_turns(&mut self, out: &mut Vec<StoreOutput>) {
+        let mut admitted = 0;
+        while !self.journal.waiting.next_batch.is_empty() {
+            // The first append is taken whatever its size. A large one thus never delays a small one in the same batch.
+            let room = match self.batch_limit() {
+                Some(_) if self.journal.in_flight.is_some() => return,
+                Some(limit) if admitted > 0 && !self.journal.queue.is_empty() => {
+                    limit.saturating_sub(admitted)
+                }
+                _ => u64::MAX,
+            };
+
+            let Some(key) = self.journal.waiting.next_batch.pop_within(room) else { return };
+            let Some(mut queue) = self.journal.waiting.orders.remove(&key) else { continue };
+            let bytes = queue.front().map_or(0, |(_, order)| data_bytes(order));
+            let is_admitted = self.admit_first(key, &mut queue, out);
+
+            let waiting = &mut self.journal.waiting;
+            if is_admitted {
+                admitted += bytes as u64;
+                waiting.await_batch(key, queue);
+            } else {
+                waiting.orders.insert(key, queue);
+                waiting.turns.push_back(key);
+            }
+        }
+    }
+
     /// Executes or refuses the first of a copy's waiting requests. Returns false if it must go on waiting.
-    fn admit_first(
-        &mut self,
-        key: SegmentKey,
-        queue: &mut VecDeque<(OrderToken, StoreOrder)>,
-        out: &mut Vec<StoreOutput>,
-    ) -> bool {
+    fn admit_first(&mut self, key: SegmentKey, queue: &mut Orders, out: &mut Vec<StoreOutput>) -> bool {
         let verdict = queue.front().map_or(Verdict::Wait, |(_, order)| self.judge(key, order, out));
         let Some((token, order)) = queue.pop_front_if(|_| verdict != Verdict::Wait) else { return false };
         self.journal.waiting.bytes -= data_bytes(&order);

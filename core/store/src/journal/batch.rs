@@ -189,6 +189,7 @@ impl Disk {
         // A batch that takes more room than its entries were charged must not reach the disk.
         self.check_reserve();
 
+        self.device.batch_began(len + builder.direct_bytes);
         let mut data = builder.data;
         data.insert(0, header);
         // If all data is inside the batch, use a single durable write. Otherwise, use ordinary writes for the
@@ -298,7 +299,7 @@ impl Disk {
         times.records += batch.records.len() as u64;
         let took = now.since(batch.ordered);
         times.flush = times.flush + took;
-        self.device.note_write(now, took, out);
+        self.device.batch_ended(now, took, out);
 
         if batch.has_entries {
             self.journal.last_entry = now;

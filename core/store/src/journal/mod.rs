@@ -184,7 +184,7 @@ impl Journal {
         self.ring.used() > self.ring.capacity() / 2 || self.is_short() || self.waiting.is_crowded
     }
     /// Returns true if an entry waits for room in the ring.
-    fn is_short(&self) -> bool {
+    pub(crate) fn is_short(&self) -> bool {
         self.waiting.is_short || self.spare() < SMALL_ENTRY_COST
     }
     /// Returns the sequence number of the next batch.

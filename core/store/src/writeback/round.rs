@@ -17,7 +17,7 @@
 use super::runs::in_place_writes;
 use super::{Loaded, PageRead, Waiters};
 use crate::api::{DiskActivity, StoreEvent, StoreOutput};
-use crate::device::{Purpose, UNREADABLE, bytes_of};
+use crate::device::{Flow, Purpose, UNREADABLE, bytes_of};
 use crate::disk::Disk;
 use crate::format::page::Page;
 use crate::format::runs::next_sequence;
@@ -50,11 +50,21 @@ pub(crate) const WRITE_BLOCKS: usize = 64;
 /// A disk request that a writeback round waits for.
 #[derive(Debug)]
 pub(crate) enum RoundOrder {
-    Page { index: usize, read: PageRead },
-    Repair { page: u32 },
-    Journal { index: usize, first: usize, count: usize },
+    Page {
+        index: usize,
+        read: PageRead,
+    },
+    Repair {
+        page: u32,
+    },
+    Journal {
+        index: usize,
+        first: usize,
+        count: usize,
+    },
     Write(DiskActivity),
-    Piece,
+    /// A write of blocks that a resync has brought.
+    Resync,
     Version(VersionRead),
     Flush,
 }
@@ -205,14 +215,12 @@ impl Disk {
             && (!is_held || self.writeback.throttle.admits(bytes_of(kind)))
             && let Some((kind, order)) = round.queued.pop_front()
         {
-            // The device limits the pieces in flight itself.
-            let is_piece = matches!(order, RoundOrder::Piece);
-            let cost = if is_piece { 1 } else { bytes_of(&kind).max(MIN_REQUEST_COST) };
+            // The device limits a resync's pieces in flight itself.
+            let is_resync = matches!(order, RoundOrder::Resync);
+            let flow = if is_resync { Flow::Resync } else { Flow::Writeback };
+            let cost = if is_resync { 1 } else { bytes_of(&kind).max(MIN_REQUEST_COST) };
             round.outstanding += cost;
-            match is_piece {
-                true => self.device.submit_piece(kind, Purpose::Round { order, cost }, out),
-                false => self.device.submit(kind, Purpose::Round { order, cost }, out),
-            }
+            self.device.submit_piece(flow, kind, Purpose::Round { order, cost }, out);
         }
     }
 
@@ -267,7 +275,7 @@ impl Disk {
         // A failure names what the disk was doing, and fails the whole disk. Most failed reads cost only the data read.
         let failure = match (order, result) {
             (RoundOrder::Write(activity), result) => result.err().map(|fault| (activity, Some(fault))),
-            (RoundOrder::Piece, result) => result.err().map(|fault| (DiskActivity::Data, Some(fault))),
+            (RoundOrder::Resync, result) => result.err().map(|fault| (DiskActivity::Data, Some(fault))),
             (RoundOrder::Flush, result) => result.err().map(|fault| (DiskActivity::Flush, Some(fault))),
             (RoundOrder::Journal { index, first, count }, result) => {
                 let read = self.content_read(&mut round, index, first..first + count, result, out);
@@ -415,6 +423,7 @@ impl Disk {
         let Some(mut round) = self.writeback.round.take() else { return };
         let mut reads = Vec::new();
         let mut records_to_unpin = BTreeMap::new();
+        let longest_read = self.device.piece_blocks(Flow::Writeback);
 
         for (index, extent) in round.extents.iter_mut().enumerate() {
             let Some(page) = &extent.page else { continue };
@@ -454,7 +463,9 @@ impl Disk {
                 }
                 match &mut run {
                     Some((start, first, count))
-                        if *first + *count == n && *start + (*count * BLOCK_BYTES) as u64 == at =>
+                        if *first + *count == n
+                            && *count < longest_read
+                            && *start + (*count * BLOCK_BYTES) as u64 == at =>
                     {
                         *count += 1;
                     }
@@ -477,10 +488,11 @@ impl Disk {
     fn write_data(&mut self) {
         let Some(mut round) = self.writeback.round.take() else { return };
         let mut writes = Vec::new();
-        // Small pieces make a round slower, so use none while clients wait for the round to end.
+        // A resync's narrow window makes a round slower, so do without it while clients wait for the round to end.
         let is_pressed =
             self.dirty_bytes > self.config.dirty_limit_bytes as u64 || self.journal.awaits_writeback();
-        let blocks_per_write = (!is_pressed).then(|| self.device.piece_blocks());
+        let resync_blocks = (!is_pressed).then(|| self.device.piece_blocks(Flow::Resync));
+        let other_blocks = self.device.piece_blocks(Flow::Writeback).min(WRITE_BLOCKS);
 
         for extent in &mut round.extents {
             if self.change_page(extent).is_none() {
@@ -494,7 +506,7 @@ impl Disk {
 
                 // Blocks that were written directly to this location need no second write.
                 blocks.retain(|(i, b)| !target.has(*i, b));
-                writes.extend(in_place_writes(start, blocks, blocks_per_write));
+                writes.extend(in_place_writes(start, blocks, resync_blocks, other_blocks));
             }
         }
 

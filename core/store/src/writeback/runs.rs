@@ -1,6 +1,6 @@
 //! Turns the blocks that a round writes to one extent into disk requests.
 
-use super::{RoundOrder, WRITE_BLOCKS};
+use super::RoundOrder;
 use crate::api::DiskActivity;
 use crate::layout::BLOCK;
 use crate::overlay::{Content, OverlayBlock};
@@ -8,14 +8,16 @@ use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::DiskOrderKind;
 
-/// Returns one write for each run of adjacent blocks. `piece` is the maximum length of a resync's runs.
+/// Returns one write for each run of adjacent blocks. A resync's runs have at most `resync_blocks`, and all others
+/// `other_blocks`. Without `resync_blocks`, a resync's blocks are written like the others.
 pub(super) fn in_place_writes(
     start: u64,
     blocks: Vec<(u32, OverlayBlock)>,
-    piece: Option<usize>,
+    resync_blocks: Option<usize>,
+    other_blocks: usize,
 ) -> impl Iterator<Item = (DiskOrderKind, RoundOrder)> {
-    let piece = piece.filter(|_| blocks.iter().any(|(_, block)| block.image && !block.heal));
-    let longest = piece.unwrap_or(WRITE_BLOCKS);
+    let piece = resync_blocks.filter(|_| blocks.iter().any(|(_, block)| block.image && !block.heal));
+    let longest = piece.unwrap_or(other_blocks);
     let mut runs = Vec::<(u64, Vec<Bytes>)>::new();
     let mut next = None;
     for (i, block) in blocks {
@@ -27,7 +29,7 @@ pub(super) fn in_place_writes(
         next = Some(i + 1);
     }
     runs.into_iter().map(move |(offset, data)| {
-        let order = if piece.is_some() { RoundOrder::Piece } else { RoundOrder::Write(DiskActivity::Data) };
+        let order = if piece.is_some() { RoundOrder::Resync } else { RoundOrder::Write(DiskActivity::Data) };
         (DiskOrderKind::Write { offset, data, durable: false }, order)
     })
 }

@@ -14,6 +14,9 @@ use holdfast_types::{BLOCK_BYTES, ExtentIndex, Lsn, SegmentKey, Time, VERSION_EX
 const ROUND_BLOCKS: usize = 4096;
 /// Maximum number of extents in a writeback round. Each extent costs a page write.
 pub(crate) const ROUND_EXTENTS: usize = 1024;
+/// Divisor of both maxima while writeback keeps pace. Each stage of a round occupies the thread and the disk without a pause,
+/// so clients wait for it (docs/decisions/0190).
+const UNHURRIED_DIVISOR: usize = 8;
 
 impl Disk {
     /// Starts a writeback round if one is needed and none is in progress.
@@ -146,8 +149,13 @@ impl Disk {
         };
         let in_turn = in_turn.filter(|(key, extent)| !patient || !waits(key, extent));
 
+        // Large rounds need fewer flushes, so a disk that falls behind catches up with them.
+        let is_behind = self.dirty_bytes > self.config.dirty_limit_bytes as u64 || self.journal.is_short();
+        let divisor = if patient && waited.is_empty() && !is_behind { UNHURRIED_DIVISOR } else { 1 };
+        let most_blocks = ROUND_BLOCKS / divisor;
+
         for (key, extent) in waited.into_iter().chain(in_turn) {
-            if extents.len() >= ROUND_EXTENTS || blocks >= ROUND_BLOCKS {
+            if extents.len() >= ROUND_EXTENTS / divisor || blocks >= most_blocks {
                 break;
             }
             if seen.insert((key, extent))
@@ -165,7 +173,7 @@ impl Disk {
 
         // Deduct this round from the streamed data that awaits writeback. A round below the block limit clears the count.
         let left = self.writeback.streamed_bytes.saturating_sub((blocks * BLOCK_BYTES) as u64);
-        self.writeback.streamed_bytes = if blocks < ROUND_BLOCKS { 0 } else { left };
+        self.writeback.streamed_bytes = if blocks < most_blocks { 0 } else { left };
         self.writeback.last_selected = extents.last().map(|e| (e.key, e.extent.0));
         extents
     }

@@ -460,5 +460,5 @@ fn a_long_stream_leaves_memory_early_and_still_starts_writeback() {
     );
     (2 * EXTENT_STEPS + 1..=3 * EXTENT_STEPS + 2).for_each(|lsn| put(&mut rig, step(lsn)));
     rig.settle();
-    assert_eq!(rig.store.extents_of(key(0)), 3);
+    assert_eq!(rig.store.extents_of(key(0)), 2, "an unhurried round takes 2 MiB");
 }

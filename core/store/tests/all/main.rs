@@ -11,6 +11,7 @@ mod journal;
 mod one_checksum;
 mod pages;
 mod power;
+mod sharing;
 mod snapshots;
 mod space;
 mod store;

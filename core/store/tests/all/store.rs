@@ -236,48 +236,6 @@ fn a_log_reset_reports_the_last_written_back_lsn() {
     assert_eq!(rig.store.replica_state(key(0)).and_then(|s| s.incomplete_since), Some(Lsn(1)));
 }
 
-/// A learner installs a resync image of 100 blocks (400 KiB), and then reads them for a digest. The bytes in flight must
-/// stay below 128 KiB if a client has just written, and only then.
-#[test]
-fn beside_a_client_a_resync_gives_the_disk_one_small_batch_at_a_time() {
-    for has_client in [false, true] {
-        let mut rig = rig();
-        let base = LogPosition::new(Epoch(1), Lsn(10));
-        rig.run(key(0), StoreOrder::Reset { base, sealed: Epoch(2) });
-        rig.idle();
-        if has_client {
-            put(&mut rig, write(2, 11, 1000, 1));
-        }
-
-        let image = |block| {
-            let data = content(block, 1, 5);
-            let checksum = holdfast_checksum::block_checksum(&data);
-            ImageBlock { block: BlockIndex(block), lsn: Lsn(5), checksum, data: Some(data) }
-        };
-        let bytes = |order: &DiskOrder| match &order.kind {
-            DiskOrderKind::Read { len, .. } => *len,
-            DiskOrderKind::Write { data, .. } => data.iter().map(|part| part.len()).sum(),
-            DiskOrderKind::Flush => 0,
-        };
-
-        let blocks = (0..100).map(image).collect();
-        for order in [StoreOrder::InstallImage { blocks }, StoreOrder::Digest { extent: ExtentIndex(0) }] {
-            let number = rig.order(key(0), order);
-            let mut most = 0;
-            while rig.step() {
-                most = rig.disk.orders().iter().map(bytes).sum::<usize>().max(most);
-            }
-
-            assert_eq!(most < 128 << 10, has_client, "{most} bytes were in flight");
-            let is_good = |block: &&BlockDigest| matches!(block.content, BlockContent::Good(_));
-            match &rig.outcomes[&number] {
-                StoreOutcome::Digest { blocks, .. } => assert_eq!(blocks.iter().filter(is_good).count(), 100),
-                outcome => assert_eq!(*outcome, StoreOutcome::Installed),
-            }
-        }
-    }
-}
-
 #[test]
 fn a_learner_merges_images_and_records_in_any_order() {
     let mut rig = rig();

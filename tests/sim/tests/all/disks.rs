@@ -1,7 +1,7 @@
 //! Seeded runs with multiple disks per host, disks added during the run, and unreadable blocks. See
 //! `seeds.rs` for how to reproduce a failing seed.
 
-use crate::common::{assert_happened, seeds};
+use crate::common::{assert_happened, run_until, seeds};
 use holdfast_sim::run::Summary;
 use holdfast_sim::{FaultKind, Options};
 
@@ -130,7 +130,7 @@ fn a_dropped_write_of_a_page_never_reads_as_old_data() {
 #[test]
 fn the_number_of_copies_changes_under_faults_and_snapshots() {
     let faults = [FaultKind::Copies, FaultKind::Crash, FaultKind::Partition, FaultKind::Snapshots];
-    let changes = seeds(400..475)
-        .map(|seed| run(&Options { seed, hosts: 5, ..Options::default() }, &faults).copies_set);
+    let options = |seed| Options { seed, hosts: 5, faults: faults.into(), ..Options::default() };
+    let changes = run_until(400..475, options, |it| it.copies_set > 0).into_iter().map(|it| it.copies_set);
     assert_happened("the number of copies changed", changes.sum(), 75);
 }

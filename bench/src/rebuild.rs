@@ -4,11 +4,9 @@
 //! four hosts and with eight. A rebuild lasts from the first request that the broken disk refuses until the last transfer
 //! of data. The cluster of eight hosts then loses a second disk while a client reads and writes.
 
-mod disk;
-
 use crate::cluster::{Cluster, Disks, VOLUME};
 use crate::error::BenchError;
-use disk::ThrottledDisk;
+use crate::throttled::ThrottledDisk;
 use holdfast_tests::nbd::Client;
 use holdfast_types::{BLOCK_BYTES, SEGMENT_BYTES};
 use serde_json::{Value, json};
