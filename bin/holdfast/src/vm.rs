@@ -507,6 +507,7 @@ fn text(vm: &vms::Vm) -> String {
     };
     rows.extend(vm.disks.iter().map(|disk| {
         let pending = pending_text(disk.pending_bus);
+        let limits = disk.limits_text().map(|limits| format!(", {limits}")).unwrap_or_default();
         let deletion = if disk.deleting { ", then deleted" } else { "" };
         let keep = way_back(disk.detaching, format!("disk add {} --volume {}", vm.name, disk.volume));
         let read_only = if disk.read_only { ", read-only" } else { "" };
@@ -514,7 +515,7 @@ fn text(vm: &vms::Vm) -> String {
         (
             "disk",
             format!(
-                "volume {}, {}{read_only}{bus}{pending}{}{deletion}{keep}",
+                "volume {}, {}{read_only}{bus}{pending}{limits}{}{deletion}{keep}",
                 disk.volume,
                 show(disk.size),
                 plug_state_text(disk.attaching, disk.detaching)

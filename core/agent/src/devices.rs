@@ -21,8 +21,9 @@ pub(crate) fn device_actions(
     let set = |has: &LaunchInterface| {
         DeviceChange::for_interface(has, wanted.interfaces.iter().find(|i| i.slot == has.slot))
     };
-    let changes: Vec<_> =
-        has.interfaces.iter().filter_map(set).chain(DeviceChange::for_cdroms(has, wanted)).collect();
+    let mut changes = Vec::from_iter(has.interfaces.iter().filter_map(set));
+    changes.extend(DeviceChange::for_limits(has, wanted));
+    changes.extend(DeviceChange::for_cdroms(has, wanted));
     let ejected = vm.ejecting.first().filter(|_| has.cdroms == wanted.cdroms).copied();
     let grow = (sizes != known_sizes).then_some(Action::Grow(sizes));
     changes

@@ -58,6 +58,8 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
         bus: disk.bus,
         physical_block_size: Some(vm.spec.settings.physical_block_size),
         reports_errors: map.may_have_unreadable_blocks(disk.volume),
+        limits: disk.limits,
+        has_pending_limits: false,
     };
 
     let interface = |interface: &Growing<Interface>| {

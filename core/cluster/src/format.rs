@@ -40,6 +40,7 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "exact warnings before a salvage"),
     (Format::V0_2, "volume clones with fewer copies than their origin"),
     (Format::V0_2, "templates, answer files for Windows, and changes of cloud-init data"),
+    (Format::V0_2, "limits on the requests and the bandwidth of disks"),
     (Format::V0_2, "VMs with nine or ten interfaces"),
     (Format::V0_2, "the spreading of copies and VMs over failure domains"),
     (Format::V0_2, "snapshots that wait for slow disks"),

@@ -3,11 +3,12 @@
 //!
 //! The map stores fields by position, and backups store them by name. A new field of [`VmSettings`] therefore goes at
 //! the end, has a default that encodes as zeros, and needs `#[serde(default)]`. The types inside it cannot grow, and
-//! neither can [`PortSettings`]: the map stores them without their length.
+//! neither can [`PortSettings`] or [`DiskLimits`]: the map stores them without their length.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
 
+mod disk_limits;
 mod lists;
 mod models;
 mod port;
@@ -15,6 +16,7 @@ mod rate;
 mod readiness;
 mod vlans;
 
+pub use disk_limits::{BANDWIDTH_LIMITS, DiskLimits, IOPS_LIMITS};
 pub use lists::EditedList;
 pub use models::{DiskBus, HOT_PLUG_INTERFACES, InterfaceModel};
 pub use port::{Allowance, CREATED_BRIDGE_PREFIX, Port, PortSettings, mac_text};

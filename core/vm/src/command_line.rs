@@ -247,6 +247,24 @@ pub fn disk_id(disk: &LaunchDisk) -> String {
     format!("drive-{}", node_name(disk))
 }
 
+/// Returns the `block_set_io_throttle` arguments for a disk's limits.
+///
+/// A limit that no disk reaches stands for none. Switching the throttle off would make QEMU wait for the disk's requests,
+/// and the guest would freeze if the storage is stalled.
+pub fn disk_throttle(disk: &LaunchDisk) -> Value {
+    const UNREACHABLE: u64 = 1 << 40;
+    let [iops, bps] =
+        [disk.limits.iops, disk.limits.bandwidth].map(|limit| if limit > 0 { limit } else { UNREACHABLE });
+    // The block backend of virtio-blk belongs to a child of the PCI device.
+    let child = if disk.bus == DiskBus::Virtio { "/virtio-backend" } else { "" };
+    json!({
+        "id": format!("{}{child}", disk_id(disk)),
+        "group": node_name(disk),
+        "iops": iops, "iops_rd": 0, "iops_wr": 0,
+        "bps": bps, "bps_rd": 0, "bps_wr": 0,
+    })
+}
+
 /// Returns QEMU's device ID for a network interface.
 pub fn interface_id(interface: &LaunchInterface) -> String {
     format!("interface{}", interface.slot)

@@ -10,6 +10,8 @@ pub enum DeviceChange {
     AddDisk(LaunchDisk),
     /// Unplugs a disk. The guest must cooperate.
     RemoveDisk(LaunchDisk),
+    /// Gives a plugged disk other limits.
+    SetLimits(LaunchDisk),
     AddInterface(LaunchInterface),
     /// Unplugs an interface. The guest must cooperate.
     RemoveInterface(LaunchInterface),
@@ -58,6 +60,15 @@ impl DeviceChange {
         (next != *has).then_some(Self::SetInterface(next))
     }
 
+    /// Returns the changes that give the plugged disks of `has` the limits of `wanted`.
+    pub fn for_limits(has: &Launch, wanted: &Launch) -> impl Iterator<Item = Self> {
+        has.disks.iter().filter_map(|plugged| {
+            let limits = wanted.disks.iter().find(|disk| is_same_disk(disk, plugged))?.limits;
+            let next = LaunchDisk { limits, has_pending_limits: false, ..plugged.clone() };
+            (next != *plugged).then_some(Self::SetLimits(next))
+        })
+    }
+
     /// Returns the changes that give the CD-ROM drives of `has` the media of `wanted`.
     pub fn for_cdroms(has: &Launch, wanted: &Launch) -> impl Iterator<Item = Self> {
         let changed =
@@ -76,6 +87,9 @@ impl DeviceChange {
             Self::SetMedium(drive, medium) | Self::CloseTray(drive, medium) => launch.cdroms[drive] = medium,
             Self::AddDisk(disk) => launch.disks.push(disk),
             Self::RemoveDisk(disk) => launch.disks.retain(|d| !is_same_disk(d, &disk)),
+            Self::SetLimits(new) => {
+                launch.disks.iter_mut().filter(|d| is_same_disk(d, &new)).for_each(|d| d.clone_from(&new));
+            }
             Self::AddInterface(interface) => launch.interfaces.push(interface),
             Self::SetInterface(new) => {
                 launch.interfaces.iter_mut().filter(|i| i.slot == new.slot).for_each(|i| i.clone_from(&new));

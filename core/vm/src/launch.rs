@@ -2,7 +2,7 @@
 //! daemon can identify the process. The next build must read them too, so a new field needs `#[serde(default)]`.
 
 use alloc::{format, string::String, vec::Vec};
-use holdfast_settings::{CDROM_DRIVES, DiskBus, InterfaceModel};
+use holdfast_settings::{CDROM_DRIVES, DiskBus, DiskLimits, InterfaceModel};
 use holdfast_settings::{Port, PortSettings, Vlans};
 use serde::{Deserialize, Serialize};
 
@@ -89,6 +89,12 @@ pub struct LaunchDisk {
     /// True if some blocks may be permanently unreadable. The guest then gets I/O errors, because a pause would never end.
     #[serde(default)]
     pub reports_errors: bool,
+    /// The limits, which QEMU gets through its monitor before the guest runs.
+    #[serde(default)]
+    pub limits: DiskLimits,
+    /// True if QEMU may have other limits than these.
+    #[serde(default)]
+    pub has_pending_limits: bool,
 }
 
 /// The content of a CD-ROM drive.

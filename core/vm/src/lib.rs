@@ -35,14 +35,14 @@ pub use address_filter::{AddressFilter, Cidr};
 pub use command_line::{
     AGENT, CONSOLE, CONSOLE_LOG, DISKS, HOST_MONITOR, INTERFACE_SLOTS, MONITOR, SCREEN, UNUSED_CPU_FLAG,
     VARIABLES, cdrom_id, cdrom_node, cdrom_node_name, command_line, connection_name, connection_node,
-    disk_device, disk_id, disk_node, interface_device, interface_id, netdev, netdev_id, node_name,
-    own_controller,
+    disk_device, disk_id, disk_node, disk_throttle, interface_device, interface_id, netdev, netdev_id,
+    node_name, own_controller,
 };
 pub use devices::DeviceChange;
 pub use event::Event;
 pub use foreign::ForeignFile;
 pub use holdfast_settings::mac_text;
-pub use holdfast_settings::{DiskBus, InterfaceModel};
+pub use holdfast_settings::{DiskBus, DiskLimits, InterfaceModel};
 pub use launch::{
     Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, Medium, tap_name, uuid_text,
 };

@@ -28,6 +28,8 @@ fn disk(slot: u8, export: &str) -> LaunchDisk {
         bus: DiskBus::Virtio,
         physical_block_size: Some(4096),
         reports_errors: false,
+        limits: Default::default(),
+        has_pending_limits: false,
     }
 }
 
@@ -145,6 +147,7 @@ fn device_changes_converge_one_step_at_a_time() {
         steps.push(match step {
             DeviceChange::AddDisk(disk) => format!("disk {} comes", disk.serial),
             DeviceChange::RemoveDisk(disk) => format!("disk {} goes", disk.serial),
+            DeviceChange::SetLimits(_) => "limits change".into(),
             DeviceChange::AddInterface(_) => "interface comes".into(),
             DeviceChange::RemoveInterface(_) => "interface goes".into(),
             DeviceChange::SetInterface(_) => "interface changes".into(),
@@ -153,6 +156,22 @@ fn device_changes_converge_one_step_at_a_time() {
     }
     assert_eq!(steps, ["disk serial-9 goes", "interface goes", "disk another comes", "interface comes"]);
     assert!(has.disks.iter().any(|disk| disk.slot == 1), "a SATA disk stays");
+}
+
+#[test]
+fn limits_are_set_if_they_differ_or_an_earlier_change_was_interrupted() {
+    let mut has = large();
+    let mut wanted = large();
+    wanted.disks[0].limits.iops = 50;
+    has.disks[2].has_pending_limits = true;
+    // This disk is replaced, and the new one gets its limits when it is plugged in.
+    wanted.disks[1].serial = "another".into();
+    wanted.disks[1].limits.iops = 70;
+
+    let changes = Vec::from_iter(DeviceChange::for_limits(&has, &wanted));
+    assert_eq!(changes, [0, 2].map(|position| DeviceChange::SetLimits(wanted.disks[position].clone())));
+    changes.iter().for_each(|change| change.apply(&mut has));
+    assert_eq!(DeviceChange::for_limits(&has, &wanted).next(), None);
 }
 
 #[test]

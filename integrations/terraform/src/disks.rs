@@ -21,6 +21,16 @@ const DETACHING: &str = "detaching";
 const DETACHED: &str = "detached";
 const DELETED: &str = "deleted";
 
+/// The limits of a disk, as the API and a block call them.
+const LIMITS: [&str; 2] = ["iops_limit", "bandwidth_limit"];
+/// The fields of a VM that describe its first disk, each with its name in a block.
+pub const FIRST_DISK: [(&str, &str); 4] = [
+    ("disk_size", "size"),
+    ("disk_bus", "bus"),
+    ("disk_iops_limit", "iops_limit"),
+    ("disk_bandwidth_limit", "bandwidth_limit"),
+];
+
 // ---- decisions ---------------------------------------------------------------------------------------------
 
 /// Returns the name that a block asks for, if the VM is called `vm`.
@@ -126,6 +136,11 @@ fn is_deleted_with_block(block: &Value) -> bool {
     !block["size"].is_null() && block["outlives_vm"] != true
 }
 
+/// Returns a limit of the API's disk, or 0 for none.
+fn limit(disk: &Value, name: &str) -> u64 {
+    disk[name].as_u64().unwrap_or(0)
+}
+
 fn data_disks(vm: &Value) -> impl Iterator<Item = &Value> {
     items(&vm["disks"]).iter().filter(|disk| disk["cloud_init"] != true)
 }
@@ -173,13 +188,14 @@ fn first_disk<'a>(state: &'a Value, vm: &'a Value) -> Option<&'a Value> {
 pub fn add_to_view(view: &mut Value, prior: &Value, vm: &Value) {
     let first = first_disk(prior, vm).unwrap_or(&Value::Null);
     if first.is_null() {
-        for field in ["disk_id", "disk_size", "disk_bus", "copies"] {
+        for field in FIRST_DISK.map(|(field, _)| field).into_iter().chain(["disk_id", "copies"]) {
             view[field] = Some(&prior[field]).filter(|it| is_known(it)).cloned().into();
         }
     } else {
         view["disk_id"] = first["volume_id"].clone();
         view["disk_size"] = first["size"].clone();
         view["disk_bus"] = next(first, "bus").clone();
+        LIMITS.iter().for_each(|name| view[format!("disk_{name}")] = limit(first, name).into());
         view["copies"] = first["copies"].clone();
     }
     view["pool"] = first["pool"].clone();
@@ -192,6 +208,7 @@ pub fn add_to_view(view: &mut Value, prior: &Value, vm: &Value) {
             block["volume_id"] = disk["volume_id"].clone();
             block["name"] = disk["volume"].clone();
             block["bus"] = next(disk, "bus").clone();
+            LIMITS.iter().for_each(|name| block[name] = limit(disk, name).into());
             block["outlives_vm"] = (disk["outlives_vm"] == true).into();
             block["status"] = if disk["detaching"] == true { DETACHING } else { ATTACHED }.into();
             disk["size"].clone()
@@ -273,7 +290,8 @@ pub fn warn_of_first_disk(session: &Session<'_>, state: &Value, vm: &Value) {
 /// Attaches, creates and changes the disks of the plan. `vm` is from [`identify`].
 pub async fn converge(session: &Session<'_>, planned: &Value, vm: &Value) -> Result<()> {
     if let Some(first) = first_disk(planned, vm) {
-        change(session, vm, first, &planned["disk_size"], &planned["disk_bus"]).await?;
+        let block = Value::from_iter(FIRST_DISK.map(|(field, name)| (name, planned[field].clone())));
+        change(session, vm, first, &block).await?;
     }
 
     let pairs = pair(&planned["disk"], vm);
@@ -287,7 +305,7 @@ pub async fn converge(session: &Session<'_>, planned: &Value, vm: &Value) -> Res
             Some(disk) => attach(session, vm, json!({ "volume": disk["volume"] })).await?,
             None => attach(session, vm, addition(session, vm, label, block).await?).await?,
         };
-        change(session, vm, &disk, &block["size"], &block["bus"]).await?;
+        change(session, vm, &disk, block).await?;
     }
     Ok(())
 }
@@ -322,14 +340,22 @@ async fn attach(session: &Session<'_>, vm: &Value, body: Value) -> Result<Value>
     disk.ok_or_else(|| Error::new(format!("disk {} was removed at once", body["volume"])).hint("plan again"))
 }
 
-async fn change(session: &Session<'_>, vm: &Value, disk: &Value, size: &Value, bus: &Value) -> Result<()> {
+async fn change(session: &Session<'_>, vm: &Value, disk: &Value, block: &Value) -> Result<()> {
     let volume = escaped(&disk["volume"]);
-    if bytes(size) > bytes(&disk["size"]) {
-        resize(session, &format!("/v1/volumes/{volume}"), size).await?;
+    if bytes(&block["size"]) > bytes(&disk["size"]) {
+        resize(session, &format!("/v1/volumes/{volume}"), &block["size"]).await?;
     }
-    if is_known(bus) && bus != next(disk, "bus") {
-        let path = format!("{}/disks/{volume}", path_of(&VM, vm));
-        session.change(Method::PATCH, &path, json!({ "bus": bus })).await?;
+
+    let mut body = Map::new();
+    if is_known(&block["bus"]) && block["bus"] != *next(disk, "bus") {
+        body.insert("bus".into(), block["bus"].clone());
+    }
+    for name in LIMITS {
+        let wanted = bytes(&block[name]).filter(|wanted| *wanted != limit(disk, name));
+        body.extend(wanted.map(|wanted| (name.into(), wanted.into())));
+    }
+    if !body.is_empty() {
+        session.change(Method::PATCH, &format!("{}/disks/{volume}", path_of(&VM, vm)), body).await?;
     }
     Ok(())
 }

@@ -178,7 +178,8 @@ fn new_interface(block: &Value) -> Value {
 
 /// Turns the generic body of a creation into the API's. [`converge`] adds the rest.
 pub fn adapt_creation(planned: &Value, body: &mut Map<String, Value>) {
-    let later = ["running", "shutdown_seconds", "disk", "interface"];
+    let later =
+        ["running", "shutdown_seconds", "disk", "interface", "disk_iops_limit", "disk_bandwidth_limit"];
     body.retain(|name, _| !later.contains(&name.as_str()) && !START_ORDER.contains(&name.as_str()));
 
     let blocks = items(&planned["interface"]);
@@ -225,8 +226,10 @@ pub async fn converge(
     let path = path_of(&VM, prior);
     let changes_copies = body.contains_key("copies");
     let name = body.remove("name");
-    let later = ["running", "disk", "interface", "disk_size", "disk_bus", "copies", "cloud_init"];
-    body.retain(|name, _| !later.contains(&name.as_str()));
+    let later = ["running", "disk", "interface", "copies", "cloud_init"];
+    body.retain(|name, _| {
+        !later.contains(&name.as_str()) && disks::FIRST_DISK.iter().all(|(field, _)| field != name)
+    });
 
     // Some devices can change only while the VM is off.
     if planned["running"] == false

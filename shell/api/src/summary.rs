@@ -16,6 +16,20 @@ pub struct Load {
     pub memory_used: u64,
 }
 
+/// The requests of a virtual machine's disks during the last few seconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DiskLoad {
+    /// Completed requests per second.
+    pub iops: u64,
+    /// Bytes that were read and written per second.
+    pub bandwidth: u64,
+    /// Mean time that the storage took for a request, in microseconds; null without requests. If one is unanswered for over a
+    /// second, its wait so far counts instead. The wait for a limit is not included.
+    pub latency_us: Option<u64>,
+    /// True if one of the disks has reached a limit, so that the guest waits for it.
+    pub at_limit: bool,
+}
+
 /// The facts that only a running host can tell.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LiveHost {
@@ -116,6 +130,9 @@ pub struct VmSummary {
     pub id: u64,
     /// The load; null if the virtual machine is off, or its host has no current measurement.
     pub load: Option<Load>,
+    /// The load of the disks; null in the same cases, and if the host runs version 0.1.
+    #[serde(default)]
+    pub disk_load: Option<DiskLoad>,
     /// The state of the backups.
     pub backup: Protection,
     /// Time of the content of the newest backup; null if there is none.

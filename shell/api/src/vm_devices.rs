@@ -96,12 +96,18 @@ pub struct AddVmDisk {
 /// A request to change a disk of a virtual machine. Omitted fields stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeVmDisk {
-    /// The bus through which the guest sees the disk.
+    /// The bus through which the guest sees the disk. Takes effect at the next start.
     #[serde(default)]
     pub bus: Option<DiskBus>,
     /// Boot from this disk before the other disks.
     #[serde(default)]
     pub boot_first: bool,
+    /// Limit on the requests per second, from 10 to 10,000,000; 0 removes the limit. Takes effect at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub iops_limit: Option<u64>,
+    /// Limit on the bytes per second, from 1 MiB to 100 GiB; 0 removes the limit. Takes effect at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth_limit: Option<u64>,
 }
 
 /// A request to change a network interface. Omitted fields stay unchanged.
@@ -177,7 +183,7 @@ pub const ADD_VM_DISK: Endpoint<String, Empty, AddVmDisk, Vm> = Endpoint::post(
 pub const CHANGE_VM_DISK: Endpoint<(String, String), Empty, ChangeVmDisk, Vm> = Endpoint::patch(
     "/v1/vms/{vm}/disks/{volume}",
     Role::Admin,
-    "Change a disk's bus or boot order for the next start",
+    "Change a disk's limits, or its bus or boot order for the next start",
 )
 .dry_run()
 .harmless()

@@ -165,6 +165,30 @@ pub struct VmDisk {
     pub deleting: bool,
     /// True if deleting the virtual machine keeps the volume: it existed before or is `detaching`, and is not `deleting`.
     pub outlives_vm: bool,
+    /// Limit on the requests per second; null if there is none.
+    #[serde(default)]
+    pub iops_limit: Option<u64>,
+    /// Limit on the bytes per second; null if there is none.
+    #[serde(default)]
+    pub bandwidth_limit: Option<u64>,
+    /// True if the running guest's disk does not have these limits yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pending_limits: bool,
+}
+
+impl VmDisk {
+    /// Describes the limits, such as `at most 500 IOPS`. Returns `None` if the disk has none, and none is being removed.
+    pub fn limits_text(&self) -> Option<String> {
+        let iops = self.iops_limit.map(|limit| format!("{limit} IOPS"));
+        let bandwidth = self.bandwidth_limit.map(|limit| format!("{}/s", crate::size::show(limit)));
+        let limits = Vec::from_iter(iops.into_iter().chain(bandwidth)).join(" and ");
+        match (limits.is_empty(), self.pending_limits) {
+            (true, false) => None,
+            (true, true) => Some("no limit (not in effect yet)".into()),
+            (false, false) => Some(format!("at most {limits}")),
+            (false, true) => Some(format!("at most {limits} (not in effect yet)")),
+        }
+    }
 }
 
 /// A network interface of a virtual machine.

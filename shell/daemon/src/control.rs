@@ -93,7 +93,7 @@ pub async fn run(
     tasks.spawn(holdfast_control::disks::follow_generations(shared.clone(), services.disks.clone()));
     tasks.spawn(holdfast_control::disks::encryption::report(shared.clone(), services.disks.clone()));
     tasks.spawn(holdfast_control::disks::smart::report(shared.clone()));
-    tasks.spawn(services.load.clone().run(vms.clone()));
+    tasks.spawn(services.load.clone().run(shared.clone(), vms.clone()));
     tasks.spawn(usage::record(shared.clone(), vms.clone(), record));
 
     tasks.spawn(refused_connections::report(shared.events.clone(), shared.peers.refusals().clone()));

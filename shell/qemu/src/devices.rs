@@ -6,8 +6,8 @@ use crate::process::Process;
 use crate::{Processes, taps};
 use holdfast_vm::{
     DeviceChange, Event, LaunchDisk, LaunchInterface, Medium, cdrom_id, cdrom_node, cdrom_node_name,
-    connection_name, connection_node, disk_device, disk_id, disk_node, interface_device, interface_id,
-    netdev, netdev_id, node_name, own_controller,
+    connection_name, connection_node, disk_device, disk_id, disk_node, disk_throttle, interface_device,
+    interface_id, netdev, netdev_id, node_name, own_controller,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -29,7 +29,16 @@ impl Processes {
         match change {
             DeviceChange::SetMedium(drive, medium) => process.set_medium(*drive, medium).await?,
             DeviceChange::CloseTray(drive, _) => process.close_tray(*drive).await?,
-            DeviceChange::AddDisk(disk) => process.add_disk(disk).await?,
+            DeviceChange::AddDisk(disk) => {
+                process.add_disk(disk).await?;
+                if !disk.limits.is_unlimited() {
+                    process.set_limits(disk).await?;
+                }
+            }
+            DeviceChange::SetLimits(disk) => {
+                process.mark_pending_limits(disk).await?;
+                process.set_limits(disk).await?;
+            }
             DeviceChange::AddInterface(interface) => {
                 let added = async {
                     self.connect_taps(&process.launch(), from_ref(interface)).await?;
@@ -128,6 +137,27 @@ impl Process {
             self.execute("device_add", controller).await?;
         }
         self.execute("device_add", disk_device(disk, None)).await.map(drop)
+    }
+
+    /// Gives QEMU the limits of all disks. The guest must run even if that fails, so a failure only marks them as pending.
+    pub(crate) async fn set_all_limits(&self) {
+        for disk in self.launch().disks.iter().filter(|disk| !disk.limits.is_unlimited()) {
+            if self.set_limits(disk).await.is_err()
+                && let Err(error) = self.mark_pending_limits(disk).await
+            {
+                tracing::warn!(slot = disk.slot, %error, "the limits of a disk may not be in effect");
+            }
+        }
+    }
+
+    async fn set_limits(&self, disk: &LaunchDisk) -> Result<(), CommandError> {
+        self.execute("block_set_io_throttle", disk_throttle(disk)).await.map(drop)
+    }
+
+    /// Makes the agent set the limits again, even if those that the launch parameters name are wanted.
+    async fn mark_pending_limits(&self, disk: &LaunchDisk) -> Result<(), CommandError> {
+        let marked = LaunchDisk { has_pending_limits: true, ..disk.clone() };
+        Ok(self.change_launch(&DeviceChange::SetLimits(marked)).await?)
     }
 
     async fn add_interface(&self, interface: &LaunchInterface) -> Result<(), CommandError> {

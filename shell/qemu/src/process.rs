@@ -234,6 +234,7 @@ impl Process {
 
     /// Resumes the guest. After a disk error, QEMU retries the failed request.
     pub async fn resume(&self) -> Result<(), CommandError> {
+        self.set_all_limits().await;
         self.execute("cont", Value::Null).await.map(drop)
     }
 

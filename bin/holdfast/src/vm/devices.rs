@@ -187,10 +187,15 @@ detached from this virtual machine stays as it was, and is not deleted.")]
         /// Volume that backs the disk
         volume: String,
     },
-    /// Change a disk for the next start
-    #[command(after_help = "Examples:
+    /// Change a disk's limits, or its bus or boot order
+    #[command(group = clap::ArgGroup::new("changes").required(true).multiple(true), after_help = "Examples:
+  holdfast vm disk set web web --iops-limit 500 --bandwidth-limit 50M
+  holdfast vm disk set web web --iops-limit 0
   holdfast vm disk set erp erp --bus virtio
-  holdfast vm disk set web web-2 --boot-first")]
+  holdfast vm disk set web web-2 --boot-first
+
+Limits count reads and writes together, and take effect at once. The bus and the boot order
+change at the next start.")]
     Set {
         /// Name of the virtual machine
         #[arg(value_parser = value::object)]
@@ -199,11 +204,17 @@ detached from this virtual machine stays as it was, and is not deleted.")]
         #[arg(value_parser = value::name)]
         volume: String,
         /// Bus: virtio (fast), sata (needs no extra driver), virtio-scsi, pvscsi or lsi-sas
-        #[arg(long, value_parser = api_value::<DiskBus>, required_unless_present = "boot_first")]
+        #[arg(long, value_parser = api_value::<DiskBus>, group = "changes")]
         bus: Option<DiskBus>,
         /// Boot from this disk before the other disks
-        #[arg(long)]
+        #[arg(long, group = "changes")]
         boot_first: bool,
+        /// Most requests per second, at least 10; 0 removes the limit
+        #[arg(long, value_name = "COUNT", group = "changes")]
+        iops_limit: Option<u64>,
+        /// Most bytes per second, at least 1M; 0 removes the limit
+        #[arg(long, value_name = "SIZE", value_parser = holdfast_api::size::parse, group = "changes")]
+        bandwidth_limit: Option<u64>,
     },
     /// Detach a disk once the guest releases it
     #[command(after_help = "Examples:
@@ -235,8 +246,8 @@ impl Disk {
 
             Disk::Ls { name } => listing::disks(context, &name),
             Disk::Show { name, volume } => listing::disk(context, &name, &volume),
-            Disk::Set { name, volume, bus, boot_first } => {
-                let request = ChangeVmDisk { bus, boot_first };
+            Disk::Set { name, volume, bus, boot_first, iops_limit, bandwidth_limit } => {
+                let request = ChangeVmDisk { bus, boot_first, iops_limit, bandwidth_limit };
                 show(
                     context,
                     &context.send(&CHANGE_VM_DISK, (String::from(&name), String::from(&volume)), &request)?,

@@ -19,7 +19,7 @@ pub struct List {
     /// List only the virtual machines that have one of these tags
     #[arg(long, visible_alias = "tag", value_name = "TAG,...", value_delimiter = ',')]
     tags: Vec<String>,
-    /// Sort by this column instead of the name
+    /// Sort by this column instead of the name; iops, bandwidth and latency show the load of the disks
     #[arg(long, value_name = "COLUMN")]
     sort: Option<Order>,
 }
@@ -34,6 +34,12 @@ enum Order {
     Uptime,
     /// The oldest backup first
     Backup,
+    /// The most disk requests first
+    Iops,
+    /// The most bytes to and from the disks first
+    Bandwidth,
+    /// The slowest disk requests first
+    Latency,
 }
 
 #[derive(Serialize)]
@@ -53,18 +59,25 @@ impl List {
         let mut all =
             Vec::from_iter(vms.into_iter().map(|vm| Listed { summary: summaries.remove(&vm.id), vm }));
         let load = |it: &Listed| it.summary.as_ref()?.load;
+        let disks = |it: &Listed| it.summary.as_ref()?.disk_load;
         match self.sort {
             None => {}
             Some(Order::Cpu) => all.sort_by_key(|it| Reverse(load(it).map(|load| load.cpu_percent))),
             Some(Order::Memory) => all.sort_by_key(|it| Reverse(load(it).map(|load| load.memory_used))),
             Some(Order::Uptime) => all.sort_by_key(|it| Reverse(it.vm.started_ms)),
             Some(Order::Backup) => all.sort_by_key(|it| it.summary.as_ref()?.last_backup_ms),
+            Some(Order::Iops) => all.sort_by_key(|it| Reverse(disks(it).map(|load| load.iops))),
+            Some(Order::Bandwidth) => all.sort_by_key(|it| Reverse(disks(it).map(|load| load.bandwidth))),
+            Some(Order::Latency) => all.sort_by_key(|it| Reverse(disks(it).map(|load| load.latency_us))),
         }
         if context.json() {
             return output::json(&all);
         }
         let empty = "No virtual machines; `holdfast vm run IMAGE NAME` creates one.";
         let empty = if self.tags.is_empty() { empty } else { "No virtual machine has such a tag." };
+        if matches!(self.sort, Some(Order::Iops | Order::Bandwidth | Order::Latency)) {
+            return output::table(DISK_COLUMNS, all.iter().map(disk_row).collect(), empty);
+        }
         output::table(COLUMNS, all.iter().map(|it| row(it, answer.at_ms)).collect(), empty)
     }
 }
@@ -97,5 +110,23 @@ fn row(Listed { vm, summary }: &Listed, now_ms: u64) -> [String; 10] {
         or_dash((!vm.tags.is_empty()).then(|| vm.tags.join(","))),
         or_dash(backup),
         vm.reason.clone().unwrap_or_default(),
+    ]
+}
+
+const DISK_COLUMNS: [&str; 7] = ["NAME", "STATE", "HOST", "IOPS", "BANDWIDTH", "LATENCY", "LIMITS"];
+
+fn disk_row(Listed { vm, summary }: &Listed) -> [String; 7] {
+    let load = summary.as_ref().and_then(|summary| summary.disk_load);
+    let limits = vm.disks.iter().filter_map(|disk| Some(format!("{}: {}", disk.volume, disk.limits_text()?)));
+    let reached = if load.is_some_and(|load| load.at_limit) { "reached; " } else { "" };
+
+    [
+        vm.name.clone(),
+        state_text(vm.state),
+        or_dash(vm.host_name.as_ref()),
+        or_dash(load.map(|load| load.iops)),
+        or_dash(load.map(|load| format!("{}/s", size::show(load.bandwidth)))),
+        or_dash(load.and_then(|load| load.latency_us).map(|micros| format!("{:.1} ms", micros as f64 / 1e3))),
+        format!("{reached}{}", Vec::from_iter(limits).join("; ")),
     ]
 }

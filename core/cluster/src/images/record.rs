@@ -61,6 +61,7 @@ pub struct TemplatePart {
     pub read_only: bool,
     /// The snapshot that the creation task copies. It is deleted when the task ends.
     pub source: SnapshotId,
+    pub limits: holdfast_settings::DiskLimits,
 }
 
 impl Template {

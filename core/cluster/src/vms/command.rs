@@ -81,7 +81,10 @@ impl VmCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
             // Each repeat inserts the CD-ROMs again.
-            Self::Change { change, .. } if change.settings.cdroms.is_some() => Handling::once(Format::FIRST),
+            Self::Change { change, .. } if change.settings.cdroms.is_some() => {
+                Handling::once(change.format())
+            }
+            Self::Change { change, .. } => Handling::idempotent(change.format()),
             Self::Stalled { stall: Some(VmStall::ThawOverdue), .. } => Handling::idempotent(Format::V0_2),
             Self::StopAndDelete { .. } | Self::DetachAndDelete { .. } | Self::KeepDevice { .. } => {
                 Handling::once(Format::V0_2)
@@ -90,8 +93,7 @@ impl VmCommand {
             Self::PrepareSeed { .. } | Self::SeedRestored { .. } | Self::Copied { .. } => {
                 Handling::idempotent(Format::V0_2)
             }
-            Self::Change { .. }
-            | Self::SetDesiredState { .. }
+            Self::SetDesiredState { .. }
             | Self::Stalled { .. }
             | Self::Ended { .. }
             | Self::Switch { .. }

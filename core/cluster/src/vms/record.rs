@@ -7,7 +7,7 @@ use crate::{
 use alloc::collections::BTreeSet;
 use alloc::{string::String, vec::Vec};
 use holdfast_placement::mix;
-use holdfast_settings::{Allowance, PortSettings, Rate};
+use holdfast_settings::{Allowance, DiskLimits, PortSettings, Rate};
 use holdfast_types::{
     Attachment, DiskRole, Generation, Growing, HostId, ProcessId, SnapshotId, UnixSeconds, VmId, VolumeId,
 };
@@ -238,6 +238,10 @@ impl Vm {
         };
         is_restored || has_started
     }
+    /// Returns the limits of the disk on `volume`. It has none once it is detached.
+    pub fn limits_of(&self, volume: VolumeId) -> DiskLimits {
+        self.spec.disks.iter().find(|disk| disk.volume == volume).map(|disk| disk.limits).unwrap_or_default()
+    }
     /// Returns the disk with the guest's first-boot configuration.
     pub fn seed(&self) -> Option<&VmDisk> {
         self.spec.disks.iter().map(|disk| &**disk).find(|disk| disk.role == DiskRole::Seed && !disk.detaching)
@@ -341,6 +345,8 @@ pub struct VmDisk {
     pub content: Option<DiskContent>,
     /// True if the volume existed before it was attached. It is kept when the VM is deleted.
     pub outlives_vm: bool,
+    /// Since format 55.
+    pub limits: DiskLimits,
 }
 
 /// The initial content of a VM's disk.
@@ -433,19 +439,31 @@ pub struct VmChange {
     pub now: UnixSeconds,
 }
 
+impl VmChange {
+    /// Returns the first format that has all fields which this change sets.
+    pub(crate) fn format(&self) -> crate::Format {
+        let sets_limit = self.disk.as_ref().is_some_and(|it| it.iops_limit.or(it.bandwidth_limit).is_some());
+        if sets_limit { crate::Format::V0_2 } else { crate::Format::FIRST }
+    }
+}
+
 impl From<VmSettingsPatch> for VmChange {
     fn from(settings: VmSettingsPatch) -> Self {
         Self { settings: settings.into(), ..Self::default() }
     }
 }
 
-/// A change of one of a VM's disks. It takes effect at the next start.
+/// A change of one of a VM's disks. The limits take effect at once, and the rest at the next start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmDiskChange {
     pub volume: VolumeId,
     pub bus: Option<DiskBus>,
     /// True to boot from this disk before the others.
     pub boot_first: bool,
+    /// See [`DiskLimits::iops`]. Since format 55.
+    pub iops_limit: Option<u64>,
+    /// See [`DiskLimits::bandwidth`]. Since format 55.
+    pub bandwidth_limit: Option<u64>,
 }
 
 /// The desired state of a VM.
@@ -562,6 +580,8 @@ pub struct NewVm {
     pub checked_memory: Option<u64>,
     /// The run of the import, if a later one may continue it.
     pub import_run: Option<Growing<crate::ImportRun>>,
+    /// The limits of the disks that have any, by their slots. Since format 55.
+    pub disk_limits: alloc::collections::BTreeMap<u8, DiskLimits>,
 }
 
 impl crate::ClusterMap {
@@ -581,7 +601,9 @@ impl NewVm {
         let has_later_slots = slots > crate::limits::FIRST_MAX_VM_INTERFACES;
         let has_cdrom = self.disks.iter().any(|disk| disk.is_cdrom());
         let has_new_field = self.checked_memory.is_some() || self.import_run.is_some();
-        let is_new = has_new_field || has_cdrom || has_later_slots;
+        let has_limits =
+            !self.disk_limits.is_empty() || self.spec.disks.iter().any(|disk| !disk.limits.is_unlimited());
+        let is_new = has_new_field || has_limits || has_cdrom || has_later_slots;
         if is_new { crate::Format::V0_2 } else { crate::Format::FIRST }
     }
 

@@ -114,8 +114,13 @@ pub fn create(map: &ClusterMap, request: &Creation, origins: &[SnapshotId]) -> R
         Some(image) => format!("copy image {image} to the disk of virtual machine {name}"),
     };
 
+    let parts = template_named(map, image.as_deref()).into_iter().flat_map(|template| &template.parts);
+    let disk_limits =
+        parts.filter(|part| !part.limits.is_unlimited()).map(|part| (part.slot, part.limits)).collect();
+
     let interfaces = request.interfaces.clone();
     let new = NewVm {
+        disk_limits,
         name: name.clone(),
         uuid: request.uuid,
         history: Some(request.history),

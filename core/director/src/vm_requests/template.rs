@@ -67,9 +67,10 @@ pub fn make_template(
         disks.push(Growing::from(NewDisk { name, size, pool, copies, ..NewDisk::default() }));
 
         let bus = DiskBus::from_number(bus);
-        template
-            .parts
-            .push(TemplatePart { role, slot, bus, read_only, source, ..TemplatePart::default() }.into());
+        let limits = vm.limits_of(source.volume);
+        template.parts.push(
+            TemplatePart { role, slot, bus, read_only, source, limits, ..TemplatePart::default() }.into(),
+        );
     }
 
     let source = format!("virtual machine {}", vm.name);

@@ -46,7 +46,7 @@ pub(super) fn gaps(map: &ClusterMap, vm: &Vm, stored: &Blueprint, excluded: &[Vo
             size: volume.size,
             pool: (volume.pool.clone(), volume.copies),
             identity: map.disk_identity(Some(vm), id),
-            attachment: attachment.into(),
+            attachment: Disk::new(attachment, vm.limits_of(id)),
         })
     })
     .collect()

@@ -5,16 +5,18 @@
 use crate::Shared;
 use crate::rpc::host_requests;
 use crate::vms::LocalVms;
-use holdfast_api::summary::{LiveHost, Load};
-use holdfast_cluster::ClusterMap;
+use holdfast_api::summary::{DiskLoad, LiveHost, Load};
+use holdfast_cluster::{ClusterMap, Vm};
+use holdfast_engine::gateway::traffic::{Traffic, VolumeTraffic};
 use holdfast_recorder::HostReading;
-use holdfast_types::HostId;
+use holdfast_types::{HostId, ProcessId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 host_requests! {
     GetLoad {} -> HostLoad;
@@ -23,6 +25,8 @@ host_requests! {
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Age from which a measurement is outdated.
 const MAX_AGE: Duration = Duration::from_secs(20);
+/// Wait from which a request counts as stalled. The mean of the completed requests would hide it.
+const STALL: holdfast_types::Duration = holdfast_types::Duration::from_secs(1);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A host's answer about its own load and that of its VMs.
@@ -31,6 +35,46 @@ pub struct HostLoad {
     pub host: LiveHost,
     /// The load of each VM process, by the ID that it has in the cluster map.
     pub processes: BTreeMap<u64, Load>,
+    /// The requests of the volumes that were used through this host, by their IDs. `None` without a measurement.
+    #[serde(default)]
+    volumes: Option<BTreeMap<u64, VolumeLoad>>,
+}
+
+/// The requests of one volume, per second.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct VolumeLoad {
+    requests: f64,
+    bytes: f64,
+    /// The sum of the requests' times, in microseconds.
+    time_us: f64,
+    /// The wait of the oldest request so far, if it is stalled.
+    stall_us: Option<u64>,
+}
+
+impl HostLoad {
+    /// Returns the load of the disks of a VM that runs in `process` on this host, if it was measured.
+    pub fn disk_load(&self, vm: &Vm, process: ProcessId) -> Option<DiskLoad> {
+        let volumes = self.volumes.as_ref().filter(|_| self.processes.contains_key(&process.0))?;
+        let mut total = VolumeLoad::default();
+        let mut at_limit = false;
+        for disk in &vm.spec.disks {
+            let load = volumes.get(&disk.volume.0).copied().unwrap_or_default();
+            at_limit |= disk.limits.are_reached_by(load.requests as u64, load.bytes as u64);
+            total.requests += load.requests;
+            total.bytes += load.bytes;
+            total.time_us += load.time_us;
+            total.stall_us = total.stall_us.max(load.stall_us);
+        }
+
+        let mean_us = (total.requests > 0.0).then(|| (total.time_us / total.requests) as u64);
+        let latency_us = mean_us.max(total.stall_us);
+        Some(DiskLoad {
+            iops: total.requests.ceil() as u64,
+            bandwidth: total.bytes as u64,
+            latency_us,
+            at_limit,
+        })
+    }
 }
 
 /// Returns the load of those `hosts` that answer.
@@ -43,6 +87,29 @@ struct Reading {
     at: Instant,
     host: Option<HostReading>,
     processes: BTreeMap<u64, ProcessReading>,
+    /// `None` if the data path did not answer.
+    volumes: Option<BTreeMap<VolumeId, VolumeReading>>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct VolumeReading {
+    traffic: VolumeTraffic,
+    stall_us: Option<u64>,
+}
+
+async fn read_volumes(shared: &Shared) -> Option<BTreeMap<VolumeId, VolumeReading>> {
+    let traffic = shared.data.status().await?.traffic.into_iter();
+    let mut volumes =
+        BTreeMap::from_iter(traffic.map(|(id, traffic)| (id, VolumeReading { traffic, stall_us: None })));
+
+    let now = holdfast_data::boot_time();
+    for (id, began) in shared.data.oldest_requests().await {
+        let waited = now.since(began);
+        if waited >= STALL {
+            volumes.entry(id).or_default().stall_us = Some(waited.as_micros());
+        }
+    }
+    Some(volumes)
 }
 
 struct ProcessReading {
@@ -52,7 +119,7 @@ struct ProcessReading {
 }
 
 impl Reading {
-    fn take(vms: &LocalVms) -> Self {
+    fn take(vms: &LocalVms, volumes: Option<BTreeMap<VolumeId, VolumeReading>>) -> Self {
         let at = Instant::now();
         let processes = vms.all().into_iter().flatten().filter_map(|process| {
             let cpu_ms = process.load()?.cpu_ms;
@@ -60,7 +127,7 @@ impl Reading {
             let launch = process.launch();
             Some((launch.process, ProcessReading { cpus: launch.cpus, cpu_ms, memory_used }))
         });
-        Self { at, host: HostReading::take(), processes: processes.collect() }
+        Self { at, host: HostReading::take(), processes: processes.collect(), volumes }
     }
 
     fn host_since(&self, before: &Self) -> Option<Load> {
@@ -78,6 +145,29 @@ impl Reading {
         });
         loads.collect()
     }
+
+    fn volumes_since(&self, before: &Self) -> Option<BTreeMap<u64, VolumeLoad>> {
+        let seconds = self.at.duration_since(before.at).as_secs_f64();
+        let earlier = before.volumes.as_ref()?;
+        let loads = self.volumes.as_ref()?.iter().map(|(id, now)| {
+            let before = earlier.get(id).copied().unwrap_or_default();
+            let rate = |counter: fn(&Traffic) -> u64| {
+                let sum = |traffic: &VolumeTraffic| counter(&traffic.reads) + counter(&traffic.writes);
+                sum(&now.traffic).saturating_sub(sum(&before.traffic)) as f64 / seconds
+            };
+            let time_us = rate(|it| it.time.as_micros());
+            (
+                id.0,
+                VolumeLoad {
+                    requests: rate(|it| it.requests),
+                    bytes: rate(|it| it.bytes),
+                    time_us,
+                    stall_us: now.stall_us,
+                },
+            )
+        });
+        Some(loads.filter(|(_, load)| load.requests > 0.0 || load.stall_us.is_some()).collect())
+    }
 }
 
 /// The last two readings of this host, the older one first.
@@ -86,11 +176,12 @@ pub struct LoadMeter(watch::Sender<[Option<Reading>; 2]>);
 
 impl LoadMeter {
     /// Takes readings until the host stops.
-    pub async fn run(self: Arc<Self>, vms: Arc<LocalVms>) -> anyhow::Result<()> {
+    pub async fn run(self: Arc<Self>, shared: Arc<Shared>, vms: Arc<LocalVms>) -> anyhow::Result<()> {
         loop {
+            let volumes = timeout(REPLY_TIMEOUT, read_volumes(&shared)).await.ok().flatten();
             let vms = vms.clone();
             // A read of /proc can wait for a process that hangs in the kernel.
-            self.push(spawn_blocking(move || Reading::take(&vms)).await?);
+            self.push(spawn_blocking(move || Reading::take(&vms, volumes)).await?);
             tokio::time::sleep(INTERVAL).await;
         }
     }
@@ -100,15 +191,15 @@ impl LoadMeter {
     }
 
     pub(crate) fn current(&self, now: Instant) -> HostLoad {
-        let (load, processes) = match &*self.0.borrow() {
+        let (load, processes, volumes) = match &*self.0.borrow() {
             [Some(older), Some(newer)] if now.duration_since(newer.at) < MAX_AGE => {
-                (newer.host_since(older), newer.processes_since(older))
+                (newer.host_since(older), newer.processes_since(older), newer.volumes_since(older))
             }
             _ => Default::default(),
         };
         let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let host = LiveHost { version: env!("CARGO_PKG_VERSION").into(), kernel: kernel.trim().into(), load };
-        HostLoad { host, processes }
+        HostLoad { host, processes, volumes }
     }
 }
 
@@ -121,13 +212,61 @@ mod tests {
         let meter = LoadMeter::default();
         let start = Instant::now();
         let process = |id, cpu_ms| (id, ProcessReading { cpus: 4, cpu_ms, memory_used: 9 });
-        meter.push(Reading { at: start, host: None, processes: [process(1, 1000)].into() });
+        meter.push(Reading { at: start, host: None, processes: [process(1, 1000)].into(), volumes: None });
         let at = start + Duration::from_secs(5);
-        meter.push(Reading { at, host: None, processes: [process(1, 6000), process(2, 500)].into() });
+        meter.push(Reading {
+            at,
+            host: None,
+            processes: [process(1, 6000), process(2, 500)].into(),
+            volumes: None,
+        });
         assert_eq!(
             meter.current(at).processes,
             BTreeMap::from([(1, Load { cpu_percent: 25, memory_used: 9 })])
         );
         assert!(meter.current(at + MAX_AGE).processes.is_empty());
+    }
+
+    #[test]
+    fn the_load_of_a_vm_adds_up_its_disks_and_tells_if_one_is_at_its_limit() {
+        let meter = LoadMeter::default();
+        let start = Instant::now();
+        let read = |seconds: u64, stall_us| {
+            let traffic = |requests: u64, micros: u64| {
+                let time = holdfast_types::Duration::from_micros(requests * seconds * micros);
+                let reads = Traffic { requests: requests * seconds, bytes: requests * seconds * 4096, time };
+                VolumeReading { traffic: VolumeTraffic { reads, writes: reads }, stall_us }
+            };
+            let volumes = [(1, traffic(50, 100)), (2, traffic(150, 500)), (3, traffic(999, 999))];
+            meter.push(Reading {
+                at: start + Duration::from_secs(seconds),
+                host: None,
+                processes: [(7, ProcessReading { cpus: 1, cpu_ms: 0, memory_used: 0 })].into(),
+                volumes: Some(volumes.map(|(id, traffic)| (VolumeId(id), traffic)).into()),
+            });
+        };
+        read(5, None);
+        read(10, None);
+
+        let load = |first_limit: u64, process: u64| {
+            let disk = |(volume, iops)| {
+                let limits = holdfast_settings::DiskLimits { iops, bandwidth: 0 };
+                holdfast_cluster::VmDisk { volume: VolumeId(volume), limits, ..Default::default() }.into()
+            };
+            let mut vm = Vm::default();
+            vm.spec.make_mut().disks = [(1, first_limit), (2, 0)].map(disk).into();
+            meter.current(start).disk_load(&vm, ProcessId(process))
+        };
+        let expected = DiskLoad { iops: 400, bandwidth: 400 * 4096, latency_us: Some(400), at_limit: false };
+        assert_eq!(load(200, 7), Some(expected), "the limit is that of one disk");
+        assert_eq!(load(105, 7), Some(DiskLoad { at_limit: true, ..expected }));
+        assert_eq!(load(0, 8), None, "a process that has just begun was not measured");
+
+        read(15, Some(9_000_000));
+        assert_eq!(
+            load(0, 7),
+            Some(DiskLoad { latency_us: Some(9_000_000), ..expected }),
+            "a stall is not hidden"
+        );
     }
 }

@@ -10,6 +10,7 @@ use holdfast_cluster::{
     StartOrder, USER_NETWORK, Vm, VmSettings, VmSpec,
 };
 use holdfast_director::new_vm::{self, FirstBoot};
+use holdfast_settings::DiskLimits;
 use holdfast_settings::PortSettings;
 use holdfast_types::{Attachment, DiskRole, SnapshotId};
 use holdfast_vm::{mac_text, uuid_text};
@@ -78,11 +79,13 @@ pub(crate) struct Disk {
     pub slot: u8,
     pub bus: DiskBus,
     pub read_only: bool,
+    #[serde(default, skip_serializing_if = "DiskLimits::is_unlimited")]
+    pub limits: DiskLimits,
 }
 
-impl From<Attachment> for Disk {
-    fn from(Attachment { role, slot, bus, read_only, .. }: Attachment) -> Self {
-        Self { role, slot, bus: DiskBus::from_number(bus), read_only }
+impl Disk {
+    pub(crate) fn new(Attachment { role, slot, bus, read_only, .. }: Attachment, limits: DiskLimits) -> Self {
+        Self { role, slot, bus: DiskBus::from_number(bus), read_only, limits }
     }
 }
 
@@ -109,7 +112,8 @@ pub enum Identity {
 impl Blueprint {
     /// Describes a VM with the disks of one of its snapshots. Returns `None` if a part of the snapshot is gone.
     pub fn of(map: &ClusterMap, vm: &Vm, parts: &[SnapshotId]) -> Option<Blueprint> {
-        let disk = |part: &SnapshotId| map.snapshot(*part)?.attachment.map(Disk::from);
+        let disk =
+            |part: &SnapshotId| Some(Disk::new(map.snapshot(*part)?.attachment?, vm.limits_of(part.volume)));
         let mut blueprint =
             Self { disks: parts.iter().map(disk).collect::<Option<_>>()?, ..Self::without_disks(vm) };
         // The disks need the firmware under which they were written.
@@ -343,7 +347,13 @@ impl Blueprint {
             StartOrder { after, wait_seconds, ready, ready_delay_seconds }
         });
 
+        // A restore must not fail for a limit that the cluster cannot store yet.
+        let has_limits =
+            |disk: &&Disk| !disk.limits.is_unlimited() && map.format >= holdfast_cluster::Format::V0_2;
+        let disk_limits = self.disks.iter().filter(has_limits).map(|disk| (disk.slot, disk.limits)).collect();
+
         let new = NewVm {
+            disk_limits,
             start_order: start_order.unwrap_or_default(),
             name: name.into(),
             uuid: kept(&self.uuid).unwrap_or_else(new_uuid),
@@ -356,10 +366,11 @@ impl Blueprint {
             ..NewVm::default()
         };
 
-        let disks = self.disks.iter().zip(sources).map(|(&Disk { role, slot, bus, read_only }, source)| {
-            let slot = (role != DiskRole::Uefi).then_some(slot);
-            (NewDisk { role, slot, bus, read_only, ..source.clone() }, None)
-        });
+        let disks =
+            self.disks.iter().zip(sources).map(|(&Disk { role, slot, bus, read_only, .. }, source)| {
+                let slot = (role != DiskRole::Uefi).then_some(slot);
+                (NewDisk { role, slot, bus, read_only, ..source.clone() }, None)
+            });
         new_vm::build(map, new, disks.collect(), first_boot)
             .map_err(|error| ApiError::new(ErrorKind::Invalid, error.to_string()))
     }

@@ -30,6 +30,7 @@ use holdfast_health::GuestState;
 use holdfast_qemu::{
     CpuSupport, DiskSockets, GuestInterface, Hypervisor, Process, Processes, SECURE_BOOT_CODE, UEFI_CODE,
 };
+use holdfast_settings::DiskLimits;
 use holdfast_types::{ProcessId, Time};
 use holdfast_vm::{Launch, LaunchInterface, Lifecycle, Medium, PauseReason};
 use parking_lot::{Mutex, MutexGuard};
@@ -239,12 +240,22 @@ pub struct Plugged {
     pub disks: Vec<u8>,
     pub cdroms: Vec<Medium>,
     pub interfaces: Vec<LaunchInterface>,
+    /// The limits that are in effect, by the slots of the disks. Version 0.1 sends `None`.
+    #[serde(default)]
+    pub limits: Option<Vec<(u8, DiskLimits)>>,
 }
 
 impl Plugged {
     pub fn of(launch: &Launch) -> Self {
         let disks = launch.disks.iter().map(|disk| disk.slot).collect();
-        Self { disks, cdroms: launch.cdroms.to_vec(), interfaces: launch.interfaces.clone() }
+        let settled = launch.disks.iter().filter(|disk| !disk.has_pending_limits);
+        let limits = Some(settled.map(|disk| (disk.slot, disk.limits)).collect());
+        Self { disks, cdroms: launch.cdroms.to_vec(), interfaces: launch.interfaces.clone(), limits }
+    }
+
+    /// Returns true if the disk in `slot` is plugged in, and may have other limits than `wanted`.
+    pub fn lacks_limits(&self, slot: u8, wanted: DiskLimits) -> bool {
+        self.disks.contains(&slot) && self.limits.as_ref().is_some_and(|all| !all.contains(&(slot, wanted)))
     }
 }
 

@@ -52,6 +52,10 @@ pub fn vm(
             deleting: vm.disk_deletions.contains_key(&disk.volume),
             attaching: !disk.detaching && lacks_disk(disk.slot),
             outlives_vm: holdfast_director::outlook::is_kept(vm, disk),
+            iops_limit: Some(disk.limits.iops).filter(|limit| *limit > 0),
+            bandwidth_limit: Some(disk.limits.bandwidth).filter(|limit| *limit > 0),
+            pending_limits: !disk.detaching
+                && process.is_some_and(|process| process.plugged.lacks_limits(disk.slot, disk.limits)),
         }
     };
 

@@ -7,7 +7,8 @@ mod model;
 
 use holdfast_qemu::{CommandError, DiskSockets, Hypervisor, Process, Processes, StartError, shut_down_guest};
 use holdfast_vm::{
-    Boot, ExitReason, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, Lifecycle, PauseReason,
+    Boot, DeviceChange, DiskLimits, ExitReason, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork,
+    Lifecycle, PauseReason,
 };
 use rustix::process::{Pid, Signal};
 use serde_json::json;
@@ -342,6 +343,8 @@ impl Storage {
             bus: holdfast_vm::DiskBus::Virtio,
             physical_block_size: Some(4096),
             reports_errors: false,
+            limits: Default::default(),
+            has_pending_limits: false,
         }
     }
 
@@ -447,6 +450,44 @@ async fn requests_wait_while_their_disk_is_away_and_the_guest_knows_nothing_of_i
         ExitReason::Stopped,
         "it ends without its disk, too"
     );
+}
+
+#[tokio::test]
+async fn disks_on_all_buses_get_their_limits_before_the_guest_runs_and_change_them_without_their_storage() {
+    use holdfast_vm::DiskBus::{LsiSas, Pvscsi, Sata, Virtio, VirtioScsi};
+
+    let stage = Fixture::new();
+    let processes = stage.processes();
+    let mut storage = Storage::new(&stage);
+    storage.start();
+    let limits = DiskLimits { iops: 500, bandwidth: 20 << 20 };
+    let disk =
+        |(slot, bus)| LaunchDisk { slot, bus, limits, serial: format!("disk-{slot}"), ..storage.disk() };
+    let disks = Vec::from_iter((0..).zip([Virtio, Sata, VirtioScsi, Pvscsi, LsiSas]).map(disk));
+    let added = disk((5, Virtio));
+    let process =
+        boot(&processes, Launch { disks: disks.clone(), boot: vec![Boot::Disk(0)], ..launch(1) }).await;
+    processes.change_device(&process, &DeviceChange::AddDisk(added)).await.unwrap();
+
+    let in_qemu = async || {
+        let all = process.execute("query-block", serde_json::Value::Null).await.unwrap();
+        let limited =
+            all.as_array().unwrap().iter().map(|it| &it["inserted"]).filter(|it| it["group"].is_string());
+        Vec::from_iter(limited.map(|it| [&it["iops"], &it["bps"]].map(|limit| limit.as_u64().unwrap())))
+    };
+    assert_eq!(in_qemu().await, [[500, 20 << 20]; 6]);
+
+    // The guest's read stays in flight while the storage is away.
+    let mut console = process.console().await.unwrap();
+    echo(&mut console, b'a').await;
+    storage.stop();
+    console.write_all(b"b").await.unwrap();
+    for disk in &process.launch().disks {
+        let lifted = DeviceChange::SetLimits(LaunchDisk { limits: DiskLimits::default(), ..disk.clone() });
+        timeout(DEADLINE, processes.change_device(&process, &lifted)).await.unwrap().unwrap();
+    }
+    assert_eq!(in_qemu().await, [[1 << 40; 2]; 6]);
+    assert!(process.launch().disks.iter().all(|disk| disk.limits.is_unlimited() && !disk.has_pending_limits));
 }
 
 #[tokio::test]

@@ -22,6 +22,7 @@ fn noun(field: &str) -> String {
         "cpu" => "CPU model".into(),
         "cpus" => "CPUs".into(),
         "secure_boot" => "Secure Boot".into(),
+        "iops_limit" => "IOPS limit".into(),
         "tpm" => "TPM".into(),
         "uefi" => "UEFI".into(),
         "windows" => "Windows mode".into(),
@@ -32,6 +33,8 @@ fn noun(field: &str) -> String {
 fn words(field: &str, value: &Value) -> String {
     match (value, value.as_u64()) {
         (_, Some(bytes)) if matches!(field, "memory" | "physical_block_size") => show(bytes),
+        (_, Some(0)) if field.ends_with("_limit") => "none".into(),
+        (_, Some(bytes)) if field == "bandwidth_limit" => format!("{}/s", show(bytes)),
         (_, Some(seconds)) if field.ends_with("_seconds") => format!("{seconds} s"),
         (Value::Bool(true), _) => "on".into(),
         (Value::Bool(false), _) => "off".into(),
@@ -53,5 +56,7 @@ mod tests {
         assert_eq!(stated(&request), "CD-ROMs to tiny and drivers, memory to 160 MiB");
         let request = json!({"cdroms": [], "high_availability": false});
         assert_eq!(stated(&request), "CD-ROMs to none, high availability to off");
+        let request = json!({"iops_limit": 0, "bandwidth_limit": 20 << 20});
+        assert_eq!(stated(&request), "bandwidth limit to 20 MiB/s, IOPS limit to none");
     }
 }

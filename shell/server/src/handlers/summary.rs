@@ -51,6 +51,7 @@ impl Context {
         let vms = vms.into_iter().map(|vm| VmSummary {
             id: vm.id.0,
             load: vm.run.and_then(|run| answers.get(&run.host)?.processes.get(&run.process.0).copied()),
+            disk_load: vm.run.and_then(|run| answers.get(&run.host)?.disk_load(vm, run.process)),
             backup: protection(&map, vm, now),
             last_backup_ms: health::last_backup(&map, vm).map(|at| at.as_millis()),
         });

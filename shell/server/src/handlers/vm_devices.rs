@@ -27,8 +27,10 @@ use holdfast_director::outlook::rule_conflicts;
 use holdfast_director::vm_requests::{self, Change, Copies, DiskAddition};
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_qemu::{UEFI_VARIABLES, UEFI_VOLUME_BYTES};
+use holdfast_settings::{BANDWIDTH_LIMITS, IOPS_LIMITS};
 use holdfast_settings::{EditedList, PortSettings, Rate, mac_text};
 use holdfast_types::VmId;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -306,16 +308,30 @@ impl Context {
         Ok(StartOrderChange { after, add_after, remove_after, wait_seconds, ready, ready_delay_seconds })
     }
 
+    /// Changes a disk, and waits until the VM has the limits of the request. After a timeout it fails, but the change stays
+    /// stored.
     async fn change_disk(&self, name: &str, volume: &str, request: ChangeVmDisk) -> Result<Vm, ApiError> {
+        let ChangeVmDisk { bus, boot_first, iops_limit, bandwidth_limit } = request;
+        check_limit("iops_limit", iops_limit, IOPS_LIMITS, |limit| format!("{limit} IOPS"))?;
+        check_limit("bandwidth_limit", bandwidth_limit, BANDWIDTH_LIMITS, |limit| {
+            format!("{}/s", holdfast_api::size::show(limit))
+        })?;
+
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;
-        let settings = format!("{} for disk {volume}", stated(&request));
-        let volume =
-            map.volume_named(volume).ok_or_else(|| ApiError::not_found(ObjectType::Volume, volume))?.id;
-        let disk = VmDiskChange { volume, bus: request.bus, boot_first: request.boot_first };
+        let id = map.volume_named(volume).ok_or_else(|| ApiError::not_found(ObjectType::Volume, volume))?.id;
+        let disk = VmDiskChange { volume: id, bus, boot_first, iops_limit, bandwidth_limit };
         let change = VmChange { disk: Some(disk.into()), ..VmChange::default() };
         self.propose(Command::Vm(VmCommand::Change { vm, change: change.into() })).await?;
-        self.audit_and_show(name, VmEvent::Changed { settings }).await
+
+        let settings = format!("{} for disk {volume}", stated(&request));
+        let vm = self.audit_and_show(name, VmEvent::Changed { settings }).await?;
+        if iops_limit.or(bandwidth_limit).is_none() {
+            return Ok(vm);
+        }
+
+        let is_pending = |vm: &Vm| vm.disks.iter().any(|disk| disk.volume == volume && disk.pending_limits);
+        self.wait_for_effect(vm, &format!("disk {volume}"), "", is_pending).await
     }
 
     /// Logs a change and returns the updated VM.
@@ -409,21 +425,31 @@ impl Context {
             );
         }
 
-        let is_pending = |vm: &Vm| {
-            matches!(vm.state, VmState::Unknown | VmState::Starting)
-                || vm.interfaces.iter().any(|i| i.mac == mac && i.attaching)
-        };
-        let vm = self.wait_while(vm, DETACH_TIMEOUT, is_pending).await?;
-        if !is_pending(&vm) || self.caller().dry_run {
+        let is_pending = |vm: &Vm| vm.interfaces.iter().any(|i| i.mac == mac && i.attaching);
+        self.wait_for_effect(vm, &mac, " and `holdfast network check`", is_pending).await
+    }
+
+    /// Returns the VM once the change of its `device` is in effect. Fails if that takes long, or if its host does not report.
+    async fn wait_for_effect(
+        &self,
+        vm: Vm,
+        device: &str,
+        more_advice: &str,
+        is_pending: impl Fn(&Vm) -> bool,
+    ) -> Result<Vm, ApiError> {
+        let may_be_pending =
+            |vm: &Vm| matches!(vm.state, VmState::Unknown | VmState::Starting) || is_pending(vm);
+        let vm = self.wait_while(vm, DETACH_TIMEOUT, may_be_pending).await?;
+        if !may_be_pending(&vm) || self.caller().dry_run {
             return Ok(vm);
         }
 
         let why = vm.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         Err(ApiError::new(
             ErrorKind::Conflict,
-            format!("the change of {mac} is stored, but not in effect yet{why}"),
+            format!("the change of {device} is stored, but not in effect yet{why}"),
         )
-        .hint(format!("its host keeps trying; see `holdfast vm show {name}` and `holdfast network check`")))
+        .hint(format!("its host keeps trying; see `holdfast vm show {}`{more_advice}", vm.name)))
     }
 
     /// Fails if the VM runs on a host that lacks the network. A host needs a moment to report a new network.
@@ -636,6 +662,20 @@ fn command_to_keep(map: &ClusterMap, vm: &holdfast_cluster::Vm, device: VmDevice
         }
         VmDevice::EjectedCdrom(_) => None,
     }
+}
+
+/// Refuses a limit that is neither 0 nor `valid`. `show` words a limit with its unit.
+fn check_limit(
+    field: &str,
+    limit: Option<u64>,
+    valid: RangeInclusive<u64>,
+    show: impl Fn(u64) -> String,
+) -> Result<(), ApiError> {
+    let Some(limit) = limit.filter(|limit| *limit != 0 && !valid.contains(limit)) else { return Ok(()) };
+    let [given, least, most] = [limit, *valid.start(), *valid.end()].map(show);
+    Err(ApiError::new(ErrorKind::Invalid, format!("a disk's limit is from {least} to {most}, not {given}"))
+        .field(field)
+        .hint("0 removes the limit"))
 }
 
 /// Returns the bus or model of a device that cannot be unplugged from its running VM.

@@ -65,7 +65,8 @@ fn disk_row(disk: &VmDisk) -> [String; 5] {
         output::api_name(&disk.bus) + &pending_text(disk.pending_bus),
         state_text(disk.attaching, disk.detaching)
             + if disk.deleting { ", then deleted" } else { "" }
-            + if disk.read_only { ", read-only" } else { "" },
+            + if disk.read_only { ", read-only" } else { "" }
+            + &disk.limits_text().map(|limits| format!(", {limits}")).unwrap_or_default(),
         if disk.outlives_vm { "no" } else { "yes" }.into(),
     ]
 }

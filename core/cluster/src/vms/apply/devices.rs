@@ -106,6 +106,11 @@ fn change_disk(map: &ClusterMap, vm: &mut Vm, change: &VmDiskChange) -> Result<(
             None => disk.bus = bus,
         }
     }
+
+    let limits = &mut disks[position].make_mut().limits;
+    limits.iops = change.iops_limit.unwrap_or(limits.iops);
+    limits.bandwidth = change.bandwidth_limit.unwrap_or(limits.bandwidth);
+
     if change.boot_first {
         disks[..=position].rotate_right(1);
     }

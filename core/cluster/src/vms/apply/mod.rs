@@ -92,7 +92,10 @@ fn make(map: &mut ClusterMap, new: &NewVm, old: Option<&Vm>) -> Outcome {
             let taken =
                 disks.iter().map(|disk| disk.slot).chain(new.disks.iter().filter_map(|disk| disk.slot));
             let slot = slot.unwrap_or_else(|| devices::free_slot(taken));
-            disks.push(VmDisk { volume, role, read_only, slot, bus, content, ..VmDisk::default() }.into());
+            let limits = new.disk_limits.get(&slot).copied().unwrap_or_default();
+            disks.push(
+                VmDisk { volume, role, read_only, slot, bus, content, limits, ..VmDisk::default() }.into(),
+            );
         }
     }
 

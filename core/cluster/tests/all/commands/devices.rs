@@ -199,7 +199,12 @@ fn bus_and_firmware_change_at_the_next_start() {
     ok(&mut map, new_vm("web", &["a", "b"], false));
     ok(&mut map, start(1, None, 1));
 
-    let disk = VmDiskChange { volume: VolumeId(2), bus: Some(DiskBus::Sata), boot_first: true };
+    let disk = VmDiskChange {
+        volume: VolumeId(2),
+        bus: Some(DiskBus::Sata),
+        boot_first: true,
+        ..Default::default()
+    };
     let variables = NewDisk {
         name: "web-uefi".into(),
         size: 1 << 20,
@@ -262,7 +267,7 @@ fn no_change_leaves_a_first_disk_that_the_firmware_cannot_read() {
     web.settings_mut().uefi = true;
     web.spec.make_mut().uefi_variables = Some(VolumeId(9));
     let disk = |volume, bus, boot_first| {
-        let disk = VmDiskChange { volume: VolumeId(volume), bus, boot_first };
+        let disk = VmDiskChange { volume: VolumeId(volume), bus, boot_first, ..Default::default() };
         change(VmChange { disk: Some(disk.into()), ..Default::default() })
     };
     let uefi = |is_on| set(VmSettingsPatch { uefi: Some(is_on), ..Default::default() });
