@@ -29,7 +29,7 @@ export const hostActions = [
     },
     {
         label: "End maintenance", isMain: true, role: "operator", fits: (host) => host.maintenance ?? false,
-        order: (host) => ["PUT", `${hostPath(host)}/maintenance`, `${host.name} can run VMs again`, { on: false }],
+        order: (host) => ["PUT", `${hostPath(host)}/maintenance`, `${host.name} can run VMs again. Its earlier VMs stay where they are now.`, { on: false }],
     },
     {
         label: "Return VMs and end maintenance", role: "operator", fits: (host) => host.maintenance ?? false,

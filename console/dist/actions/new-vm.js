@@ -23,7 +23,7 @@ const words = (text) => String(text ?? "").match(/[^\s,]+/g) ?? undefined;
 const NAME = { name: "name", label: "Name", required: true, isShort: true };
 const hasLogin = ({ first_boot }) => first_boot !== "user-data";
 const CLOUD_INIT = [
-    { name: "first_boot", label: "First boot", kind: "choice", options: [["login", "Create a user"], ["user-data", "Run my user-data"]], value: "login", hint: "the image must support it" },
+    { name: "first_boot", label: "First boot", kind: "choice", options: [["login", "Create a user, if I name one"], ["user-data", "Run my user-data"]], value: "login", hint: "the image must support it" },
     { name: "user", label: "Login user", isShort: true, when: hasLogin, hint: "optional; needs cloud-init" },
     { name: "ssh_keys", label: "Public SSH keys", kind: "lines", when: hasLogin },
     { name: "user_data", label: "User-data", kind: "document", when: (values) => !hasLogin(values), hint: "#cloud-config, a script, Ignition, Talos or a Windows answer file" },
@@ -44,7 +44,7 @@ function templateFields(template) {
         NAME,
         { name: "disk_size", label: "First disk", kind: "size", value: exactBytes(template.disks[0].size) },
         setting("cpus"), setting("memory"),
-        { name: "networks", label: "Networks", kind: "several", options: ["user", ...all("network").map((network) => network.name)], hint: `Without a tick, the VM gets those of the template: ${networks}.` },
+        { name: "networks", label: "Networks", kind: "several", options: [["user", "user (NAT)"], ...all("network").map((network) => network.name)], hint: `Without a tick, the VM gets those of the template: ${networks}.` },
         ...CLOUD_INIT,
         tagsField(),
         { ...setting("high_availability"), isRare: true },
@@ -133,7 +133,7 @@ function summaryRows(vm, base, template) {
         Source: source,
         Size: `${count(setting("cpus"), "CPU")}, ${bytes(setting("memory"))} of memory`,
         Disk: [size && bytes(size), vm.copies && count(vm.copies, "copy", "copies"), vm.pool && `pool ${vm.pool}`].filter(Boolean).join(", "),
-        "Extra disk": vm.cloud_init && "a small one with the data for the first boot",
+        "Extra disk": (vm.cloud_init || template) && "a small one with the VM's name and data for the first boot",
         Networks: chosen.map((network) => (network === "user" ? "user (NAT)" : network)).join(", ") || "none",
         Address: vm.cloud_init?.ip,
         Firmware: [setting("uefi") ? "UEFI" : "BIOS", setting("uefi") && setting("secure_boot") && "Secure Boot", setting("uefi") && setting("tpm") && "TPM"].filter(Boolean).join(", "),

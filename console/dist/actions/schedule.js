@@ -23,7 +23,7 @@ export function scheduleFields(current) {
     const intervals = [...new Set([...INTERVALS, ...(every_seconds ? [every_seconds] : [])])].sort((a, b) => a - b);
     return [
         { name: "every_seconds", label: "Interval", kind: "choice", value: String(every_seconds), fallback: current ? undefined : DEFAULTS.interval, options: intervals.map((seconds) => [String(seconds), interval(seconds)]) },
-        { name: "at", label: "Time of day", value: timeOfDay(offset_seconds), sentAs: "offset_seconds", isShort: true, hint: "of one of the runs" },
+        { name: "at", label: "Time of day", value: timeOfDay(offset_seconds), sentAs: "offset_seconds", isShort: true, hint: "when a run starts; the others follow at the interval" },
         { name: "keep", label: "Keep the latest", kind: "number", value: keep || undefined },
         { name: "keep_daily", label: "Keep daily", kind: "number", value: keep_daily || undefined, hint: "the last one of this many days" },
         { name: "keep_weekly", label: "Keep weekly", kind: "number", value: keep_weekly || undefined, hint: "the last one of this many weeks" },

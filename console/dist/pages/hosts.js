@@ -32,7 +32,10 @@ const HostTable = ({ summary }) => (_jsx(Table, { title: "Hosts", rows: all("hos
 /** Says how many of a host's VMs would restart if it failed, and why the first of the others would not. */
 function failover({ vms }) {
     const stay = vms.filter((vm) => !vm.to);
-    return vms.length > 0 && `${vms.length - stay.length} of ${vms.length} VMs restart elsewhere${stay[0] ? `; ${stay[0].vm}: ${stay[0].reason}` : ""}`;
+    const share = `${vms.length - stay.length} of ${count(vms.length, "VM")} would restart`;
+    if (!stay[0])
+        return vms.length > 0 && `${share} elsewhere`;
+    return _jsxs(_Fragment, { children: [_jsx(State, { of: "warning", children: share }), _jsxs("small", { children: [stay[0].vm, stay.length > 1 && ` and ${stay.length - 1} more`, " would not; ", stay[0].vm, ": ", stay[0].reason] })] });
 }
 /** Lists the open findings of a host's guard. */
 function Guard({ of: { guard, name } }) {
@@ -67,7 +70,7 @@ function SummaryTab({ host, detail }) {
                             ["Memory", hardware && _jsxs(_Fragment, { children: [_jsx(LoadBar, { percent: load && (100 * load.memory_used) / hardware.memory, label: "memory in use" }), " ", _jsxs("small", { children: ["of ", bytes(hardware.memory)] })] })],
                             ["VMs", vms ? _jsxs("a", { href: `/hosts/${host.id}?tab=vms`, children: [vms, ", with ", bytes(memory(host)), " of memory"] }) : "none"],
                         ] }), _jsx(Card, { title: "In the cluster", of: [
-                            ["If it fails", host.state === "up" && loss && failover(loss)], ["Votes", host.voter ? "yes" : "no"], ["Domain", host.failure_domain], ["Address", host.address],
+                            ["If it fails", host.state === "up" && loss && failover(loss)], ["Votes", host.voter ? (host.state === "up" ? "yes" : "not now") : "no"], ["Domain", host.failure_domain], ["Address", host.address],
                         ] }), _jsx(Card, { title: "Software", of: [["Version", live ? `Holdfast ${live.version}` : _jsx(Unknown, {})], ["Kernel", live?.kernel]] })] }), _jsx(Disks, { host: host }), _jsx(Charts, { of: `host:${host.id}` })] }));
 }
 function HardwareTab({ host, detail }) {
@@ -103,7 +106,7 @@ export function HostPage({ id }) {
             summary: _jsx(SummaryTab, { host: host, detail: detail }),
             vms: _jsx(HostedVms, { host: host.id }),
             hardware: _jsx(HardwareTab, { host: host, detail: detail }),
-            guard: _jsx(Section, { title: "Guard", children: _jsx(Guard, { of: host }) }),
+            guard: _jsxs(Section, { title: "Guard", children: [_jsx("p", { class: "dim", children: "The guard watches this host's files and processes for tampering." }), _jsx(Guard, { of: host })] }),
             events: _jsx(History, { type: "host", id: String(host.id), again: host.state }),
         } }));
 }

@@ -44,8 +44,9 @@ function verdict(summary) {
         return ["warning", "The cluster is out of service", "A shutdown was requested"];
     const served = { healthy: "All data is available", degraded: "All data is available, but the cluster is degraded", stalled: "Some reads and writes are blocked" }[health];
     const critical = urgentAlarms.value.filter((alarm) => alarm.severity === "critical").length;
+    const lesser = urgentAlarms.value.length - critical;
     if (critical)
-        return ["critical", `${count(critical, "alarm needs", "alarms need")} attention now`, served];
+        return ["critical", `${count(critical, "alarm needs", "alarms need")} attention now${lesser ? `, and ${lesser} within days` : ""}`, served];
     const found = summary ? concerns(summary) : [];
     const separator = (at) => (at === 0 ? "" : at === found.length - 1 ? " and " : ", ");
     const listed = found.map((concern, at) => _jsxs(_Fragment, { children: [separator(at), concern] }));
@@ -101,7 +102,7 @@ export function Overview() {
                             { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true, wide: true },
                             { title: "Balance", by: (pool) => pool.balance ?? "", show: (pool) => _jsx(State, { of: pool.balance ?? "unknown" }) },
                             { title: "Provisioned", by: (pool) => pool.provisioned, show: (pool) => bytes(pool.provisioned), right: true, wide: true },
-                        ] }), absentDisks > 0 && _jsxs("p", { class: "reason", children: ["These figures include ", count(absentDisks, "disk"), " on a host that is down."] })] }), _jsx(Section, { title: "Tasks", tools: _jsx("a", { href: "/tasks", children: "all" }), children: _jsx(Table, { rows: tasks, id: (task) => task.id, empty: "No tasks yet.", sort: "-started", texts: true, columns: [
+                        ] }), _jsx("p", { class: "dim", children: "Used space counts all copies, and each disk's journal and metadata." }), absentDisks > 0 && _jsxs("p", { class: "reason", children: ["These figures include ", count(absentDisks, "disk"), " on a host that is down."] })] }), _jsx(Section, { title: "Tasks", tools: _jsx("a", { href: "/tasks", children: "all" }), children: _jsx(Table, { rows: tasks, id: (task) => task.id, empty: "No tasks yet.", sort: "-started", texts: true, columns: [
                         { title: "Description", by: (task) => task.description, show: (task) => _jsx(Text, { of: task.description }) },
                         { title: "State", by: (task) => task.state, show: (task) => (task.state === "running" ? _jsx(Progress, { of: task }) : _jsx(State, { of: task.cancelled ? "cancelled" : task.state })) },
                         { title: "Started", by: (task) => task.started_ms, show: (task) => _jsx(Age, { at: task.started_ms }), right: true },

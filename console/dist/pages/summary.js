@@ -12,7 +12,7 @@ export function Failover({ of: { disarmed_until_ms, failure_loses_majority, is_s
     if (is_shut_down)
         return _jsxs(_Fragment, { children: [_jsx(State, { of: "warning", children: "none" }), _jsx("small", { children: "No VM restarts until the cluster resumes." })] });
     if (failure_loses_majority)
-        return _jsxs(_Fragment, { children: [_jsx(State, { of: "warning", children: "none" }), _jsx("small", { children: "Too few hosts would be left after a failure." })] });
+        return _jsxs(_Fragment, { children: [_jsx(State, { of: "warning", children: "no host to spare" }), _jsx("small", { children: "Too few hosts would be left if one of the running ones failed." })] });
     const [worst] = [...unprotected_vms].sort((a, b) => b.vms.length - a.vms.length);
     if (!worst)
         return _jsxs(_Fragment, { children: [_jsx(State, { of: "ok", children: "ready" }), _jsx("small", { children: "Any one host may fail." })] });

@@ -6,8 +6,9 @@ import { resize } from "../actions/volumes.js";
 import { Buttons, offered, startAction } from "../shared/action.js";
 import { Refused, objectPath, objectSegment } from "../shared/api.js";
 import { openDialog } from "../shared/dialog.js";
-import { bytes } from "../shared/format.js";
+import { bytes, exactBytes } from "../shared/format.js";
 import { Icon } from "../shared/icons.js";
+import { limitsText } from "../shared/load.js";
 import { Section, State } from "../shared/parts.js";
 import { mayOn, permits } from "../shared/rights.js";
 import { all, readOnlyReason, may, one } from "../shared/store.js";
@@ -82,6 +83,20 @@ const ChangeDisk = ({ vm, it, path }) => mayOn("admin", vm.name) && (_jsx("butto
         verb: "Change",
         request: (values) => ["PATCH", `${objectPath("vms", vm)}/${path}`, values, vm],
     }), children: _jsx(Icon, { of: "settings" }) }));
+/** Returns the action that changes a disk's limits. An admin on a tag must not lift them. */
+const changeLimits = (vm) => ({
+    label: "Limit…", role: "admin", fits: (disk) => !disk.detaching,
+    run: (disk) => openDialog({
+        title: `Limit disk ${disk.volume} of ${vm.name}`, about: "The limits count reads and writes together, and take effect at once. The guest's further requests wait.",
+        fields: [
+            { name: "iops_limit", label: "IOPS", kind: "number", value: disk.iops_limit ?? undefined, hint: "requests per second, at least 10; empty for no limit" },
+            { name: "bandwidth_limit", label: "Bandwidth", kind: "size", value: disk.bandwidth_limit ? exactBytes(disk.bandwidth_limit) : "", hint: "per second, like 50M; empty for no limit" },
+        ],
+        verb: "Change",
+        request: (values) => ["PATCH", `${objectPath("vms", vm)}/${diskPath(disk)}`, { iops_limit: 0, bandwidth_limit: 0, ...values }, vm],
+    }),
+});
+const DiskLimits = ({ vm, of }) => (_jsx(Changeable, { what: `limits of ${of.volume}`, action: changeLimits(vm), it: of, children: limitsText(of) || "none" }));
 const ALLOWANCES = [["mac-spoofing", "other MAC addresses"], ["dhcp-server", "DHCP answers"], ["spanning-tree", "spanning tree frames"]];
 /** Button that changes an interface's network, model, link, rate limit and filter. */
 const ChangeInterface = ({ vm, it }) => may("admin") && (_jsx("button", { class: "bare", disabled: !!readOnlyReason.value, "aria-label": `Change interface ${it.mac}`, onClick: () => openDialog({
@@ -105,10 +120,11 @@ const ChangeInterface = ({ vm, it }) => may("admin") && (_jsx("button", { class:
 const interfaceNotes = (it) => [it.attaching && "changing", it.model !== "virtio" && it.model, it.pending_model && `${it.pending_model} at next start`, it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`,
     ...Object.entries(it.dropped_frames ?? {}).map(([rule, frames]) => `${frames} frames dropped (${rule})`)].filter(Boolean);
 export const VmHardwareTab = ({ vm }) => (_jsxs(_Fragment, { children: [_jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Disks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "disks" }), children: _jsx(Table, { rows: vm.disks, id: (disk) => disk.volume, empty: "No disks.", act: (disk) => _jsxs(_Fragment, { children: [_jsx(ChangeDisk, { vm: vm, it: disk, path: diskPath(disk) }), _jsx(Remove, { vm: vm, what: `disk ${disk.volume}`, path: diskPath(disk) })] }), columns: [
-                            { title: "Volume", by: (disk) => disk.volume, show: (disk) => _jsx("a", { href: `/volumes/${disk.volume}`, children: disk.volume }) },
+                            { title: "Volume", by: (disk) => disk.volume, show: (disk) => _jsxs(_Fragment, { children: [_jsx("a", { href: `/volumes/${disk.volume}`, children: disk.volume }), disk.cloud_init && _jsx("div", { class: "dim", children: "name and data for the first boot" })] }) },
                             { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => _jsx(State, { of: disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown"), children: disk.deleting ? "detaching, then deleted" : disk.detaching ? "detaching" : undefined }), wide: true },
                             { title: "Size", by: (disk) => disk.size, show: (disk) => _jsx(DiskSize, { of: disk }), right: true },
                             { title: "Bus", by: (disk) => disk.bus, show: (disk) => _jsxs(_Fragment, { children: [disk.bus, disk.pending_bus && _jsxs("div", { class: "dim", children: [disk.pending_bus, " at next start"] })] }), wide: true },
+                            { title: "Limits", by: limitsText, show: (disk) => !disk.cloud_init && _jsx(DiskLimits, { vm: vm, of: disk }) },
                         ] }) }), _jsx(Section, { title: "Networks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "networks" }), children: _jsx(Table, { rows: vm.interfaces, id: (one) => one.mac, empty: "No network interfaces.", act: (one) => may("admin") && _jsxs(_Fragment, { children: [_jsx(ChangeInterface, { vm: vm, it: one }), _jsx(Remove, { vm: vm, what: `interface ${one.mac}`, path: `interfaces/${one.mac}` })] }), columns: [
                             { title: "Network", by: (one) => one.network, show: (one) => _jsxs(_Fragment, { children: [one.network, interfaceNotes(one).map((note) => _jsx("div", { class: "dim", children: note }))] }) },
                             { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || _jsx("span", { class: "dim", children: one.static_address ? `created with ${one.static_address}` : "not reported by a guest agent" }) },

@@ -7,7 +7,7 @@ import { useAnswer } from "../shared/answer.js";
 import { identity } from "../shared/api.js";
 import { Charts } from "../shared/charts.js";
 import { bytes, count, now, time } from "../shared/format.js";
-import { BACKUP_TONES, BACKUP_WORDS, LoadBar, Unknown, useCurrent } from "../shared/load.js";
+import { BACKUP_TONES, BACKUP_WORDS, LoadBar, Unknown, latencyText, useCurrent } from "../shared/load.js";
 import { Age, Facts, HostLink, State, Text } from "../shared/parts.js";
 import { permits } from "../shared/rights.js";
 import { hostName, link, may, one } from "../shared/store.js";
@@ -28,7 +28,7 @@ function Screen({ vm }) {
 function Addresses({ vm }) {
     if (!vm.interfaces.length)
         return _jsx("span", { class: "dim", children: "no network interfaces" });
-    return (_jsx(_Fragment, { children: vm.interfaces.map(({ mac, network, addresses, static_address }) => (_jsxs("div", { children: [addresses.join(", ") || _jsx("span", { class: "dim", children: static_address ? `created with ${static_address}` : "not reported by a guest agent" }), " ", _jsxs("small", { children: ["on ", network] })] }, mac))) }));
+    return (_jsx(_Fragment, { children: vm.interfaces.map(({ mac, network, addresses, static_address }) => (_jsxs("div", { children: [addresses.join(", ") || _jsx("span", { class: "dim", children: static_address ? `created with ${static_address}` : "not reported by a guest agent" }), " ", _jsxs("small", { children: ["on ", network === "user" ? "the NAT network" : `network ${network}`] })] }, mac))) }));
 }
 /** Says whether the VM would restart if its host failed now. */
 function Failover({ vm }) {
@@ -47,7 +47,7 @@ function Failover({ vm }) {
     if (ha.is_shut_down)
         return verdict("warning", "not protected", "No VM restarts until the cluster resumes.");
     if (ha.failure_loses_majority)
-        return verdict("warning", "not protected", "Too few hosts would be left after a failure.");
+        return verdict("warning", "not protected", "Too few hosts would be left if its host failed now.");
     const stranded = ha.unprotected_vms.flatMap((loss) => loss.vms).find((it) => it.vm === vm.name);
     if (stranded)
         return verdict("warning", "not protected", `It could not restart: ${stranded.reason ?? "no other host can run it"}.`);
@@ -61,8 +61,9 @@ function Copies({ vm }) {
         return _jsx("span", { class: "dim", children: "no disks" });
     const worst = volumes.find(({ health }) => health === "stalled") ?? volumes.find(({ health }) => health !== "healthy");
     const copies = Math.min(...volumes.map((volume) => volume.copies));
-    return _jsxs(_Fragment, { children: [_jsx(State, { of: worst?.health ?? "healthy" }), _jsx("small", { children: copies === 1 ? "Only one copy." : worst ? `Meant to have ${copies} copies.` : `${copies} copies.` })] });
+    return _jsxs(_Fragment, { children: [_jsx(State, { of: worst?.health ?? "healthy" }), _jsx("small", { children: copies === 1 ? "Only one copy." : worst ? `Not all of its ${copies} copies are usable.` : `${copies} copies.` })] });
 }
+const DiskUse = ({ vm, of }) => (_jsxs(_Fragment, { children: [of.latency_us != null ? `${of.iops} IOPS, ${bytes(of.bandwidth)}/s, ${latencyText(of)}` : "idle", of.at_limit && _jsxs(_Fragment, { children: [" ", _jsx("a", { href: `/vms/${vm.name}?tab=hardware`, children: _jsx(State, { of: "warning", children: "at its limit" }) })] })] }));
 function lastStop({ ended }) {
     if (!ended)
         return undefined;
@@ -73,15 +74,16 @@ export function VmSummaryTab({ vm }) {
     const summary = useCurrent("/summary/vms")?.vms.find(({ id }) => id === vm.id);
     const load = (hasGuest(vm) && summary?.load) || undefined;
     const usage = (bar, size) => (vm.host == null ? size : _jsxs(_Fragment, { children: [bar, " ", _jsxs("small", { children: ["of ", size] })] }));
-    // A guest fills its memory with caches, so a full bar is no warning.
-    const memory = _jsx(LoadBar, { percent: load && Math.min(100, (100 * load.memory_used) / vm.memory), label: "memory that the VM occupies on its host", isHighNormal: true });
+    // A guest fills its memory with caches, so a bar would always look like a shortage.
+    const memory = load ? bytes(Math.min(load.memory_used, vm.memory)) : _jsx(Unknown, {});
     const origins = new Set(vm.disks.flatMap((disk) => one("volume", disk.volume)?.origin ?? []));
-    const diskSizes = vm.disks.map((disk) => bytes(disk.size)).join(", ");
+    const diskSizes = vm.disks.filter((disk) => !disk.cloud_init).map((disk) => bytes(disk.size)).join(", ");
     return (_jsxs(_Fragment, { children: [_jsxs("div", { class: "cards", children: [permits(openScreen, vm) && _jsx(Screen, { vm: vm }), _jsx(Card, { title: "Now", of: [
                             ["Addresses", _jsx(Addresses, { vm: vm })],
                             ["CPU", usage(_jsx(LoadBar, { percent: load?.cpu_percent, label: "CPU in use" }), count(vm.cpus, "CPU"))],
-                            ["Memory", usage(memory, `${bytes(vm.memory)}, with its caches and QEMU`)],
+                            ["Memory", usage(memory, `${bytes(vm.memory)}${load ? " occupied on its host, including the guest's caches" : ""}`)],
                             ["Disks", diskSizes && _jsx("a", { href: `/vms/${vm.name}?tab=hardware`, children: diskSizes })],
+                            ["Disk load", vm.host != null && (load && summary?.disk_load ? _jsx(DiskUse, { vm: vm, of: summary.disk_load }) : _jsx(Unknown, {}))],
                             ["Host", vm.host && _jsx(HostLink, { id: vm.host })],
                             ["Started", vm.started_ms && _jsx(Age, { at: vm.started_ms })],
                         ] }), _jsx(Card, { title: "Protection", of: [
@@ -91,8 +93,8 @@ export function VmSummaryTab({ vm }) {
                         ] })] }), _jsx(Facts, { of: [
                     ["Tags", vm.tags?.join(", ") || undefined],
                     ["Note", !!vm.note && vm.note.split("\n").map((line) => _jsx("div", { children: line }))],
-                    ["Image", vm.image],
-                    ["Clone of", origins.size > 0 && [...origins].map((origin) => _jsx("div", { children: _jsx(Origin, { of: origin }) }, origin))],
+                    [one("image", vm.image ?? "")?.template ? "Template" : "Image", vm.image],
+                    ["Clone of", !vm.image && origins.size > 0 && [...origins].map((origin) => _jsx("div", { children: _jsx(Origin, { of: origin }) }, origin))],
                     ["Created", _jsx(Age, { at: vm.created_ms })],
                     ["Last stopped", lastStop(vm)],
                 ] }), _jsx(Charts, { of: `vm:${vm.name}` })] }));

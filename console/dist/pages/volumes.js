@@ -24,20 +24,24 @@ function RollbackMark({ of }) {
         return null;
     return of === "running" ? _jsx(State, { of: of, tone: "busy", children: "rolling back" }) : _jsx(State, { of: of, tone: "critical", children: "read-only (task interrupted)" });
 }
+const copiesText = ({ copies, health }) => (health === "healthy" ? copies : `${copies} wanted`);
 export function Volumes() {
     const of = owners();
     return (_jsx(Table, { title: "Volumes", rows: all("volume"), id: (volume) => volume.name, sort: "volume", empty: "No volumes yet.", tools: _jsx(Creations, { of: "volume" }), many: (volumes) => _jsx(BulkActions, { of: "volume", them: volumes, name: (volume) => volume.name }), act: (volume) => _jsx(ActionMenu, { of: "volume", it: volume, name: volume.name }), columns: [
             { title: "Volume", by: (volume) => volume.name, show: (volume) => _jsx("a", { href: `/volumes/${volume.name}`, children: volume.name }) },
             { title: "State", by: (volume) => volume.health, show: (volume) => _jsxs(_Fragment, { children: [_jsx(State, { of: volume.health }), " ", _jsx(RollbackMark, { of: volume.rollback })] }), pick: true },
             { title: "Size", by: (volume) => volume.size, show: (volume) => bytes(volume.size), right: true },
-            { title: "Copies", by: (volume) => volume.copies, right: true, wide: true },
+            { title: "Copies", by: (volume) => volume.copies, show: copiesText, right: true, wide: true },
             { title: "Snapshots", by: (volume) => volume.snapshots ?? 0, right: true, wide: true, rare: true },
             { title: "Used by", by: (volume) => of.get(volume.name) ?? "", wide: true },
             { title: "Pool", by: (volume) => volume.pool, wide: true },
             { title: "Created", by: (volume) => volume.created_ms, show: (volume) => _jsx(Age, { at: volume.created_ms }), right: true, wide: true },
         ] }));
 }
-const Copy = ({ of: { host, state, resync } }) => (_jsxs(State, { of: state, children: [hostName(host), state !== "in-sync" && ` ${state}`, resync && resync.total_bytes > 0 && ` ${Math.floor((100 * resync.done_bytes) / resync.total_bytes)} %`] }));
+function Copy({ of: { host, state: reported, resync } }) {
+    const state = one("host", host)?.state === "down" ? "unavailable" : reported;
+    return (_jsxs(State, { of: state, children: [hostName(host), state !== "in-sync" && ` ${state}`, resync && resync.total_bytes > 0 && ` ${Math.floor((100 * resync.done_bytes) / resync.total_bytes)} %`] }));
+}
 /** Fetches the details of a volume. They need a role in the whole cluster. */
 function useDetail(volume) {
     // Reload the segments when the cluster map changes, and poll while a copy resyncs.
@@ -71,11 +75,18 @@ function ClientsTab({ volume }) {
 }
 function SummaryTab({ volume }) {
     const owner = ownerOf(volume);
-    return (_jsxs(_Fragment, { children: [_jsxs("div", { class: "cards", children: [_jsx(Card, { title: "Storage", of: [["Size", bytes(volume.size)], ["Pool", volume.pool], ["Copies", volume.copies], ["Snapshots", volume.snapshots]] }), _jsx(Card, { title: "Use", of: [
+    return (_jsxs(_Fragment, { children: [_jsxs("div", { class: "cards", children: [_jsx(Card, { title: "Storage", of: [["Size", bytes(volume.size)], ["Pool", volume.pool], ["Copies", copiesText(volume)], ["Snapshots", volume.snapshots]] }), _jsx(Card, { title: "Use", of: [
                             ["Used by", !owner ? "no VM" : one("vm", owner) ? _jsx("a", { href: `/vms/${owner}`, children: owner }) : `image ${owner}`],
                             ["Clone of", volume.origin && _jsx(Origin, { of: volume.origin })],
                             ["Created", _jsx(Age, { at: volume.created_ms })],
                         ] })] }), _jsx(Charts, { of: `volume:${volume.name}` })] }));
+}
+/** Leads to the backups of the VM whose disk the volume is. They are not listed among the volume's own. */
+function VmBackups({ of }) {
+    const vm = all("vm").find(({ disks }) => disks.some(({ volume }) => volume === of.name));
+    if (!vm)
+        return null;
+    return _jsxs(Notice, { tone: "info", children: ["This is a disk of ", vm.name, ", so look at the ", _jsx("a", { href: `/vms/${vm.name}?tab=backups`, children: "backups of that VM" }), " first. This tab has only backups of the volume alone."] });
 }
 export function Volume({ name }) {
     const volume = one("volume", name);
@@ -86,7 +97,7 @@ export function Volume({ name }) {
     return (_jsx(ObjectPage, { type: "volume", it: volume, name: name, state: _jsxs(_Fragment, { children: [_jsx(State, { of: volume.health }), _jsx(RollbackMark, { of: volume.rollback })] }), notices: losses, tabs: {
             summary: _jsx(SummaryTab, { volume: volume }),
             snapshots: may("viewer") && _jsx(Snapshots, { of: named, volumes: [name], tools: _jsx(Buttons, { of: "volume", it: volume, part: "snapshots" }) }),
-            backups: may("viewer") && _jsx(BackupSummary, { of: named, tools: _jsx(Buttons, { of: "volume", it: volume, part: "backups" }) }),
+            backups: may("viewer") && _jsxs(_Fragment, { children: [_jsx(VmBackups, { of: volume }), _jsx(BackupSummary, { of: named, tools: _jsx(Buttons, { of: "volume", it: volume, part: "backups" }) })] }),
             copies: may("viewer") && _jsx(CopiesTab, { volume: volume }),
             clients: may("viewer") && _jsx(ClientsTab, { volume: volume }),
             events: _jsx(History, { type: "volume", id: name, again: [volume.health, volume.reservations_version] }),

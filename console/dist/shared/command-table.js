@@ -53,7 +53,7 @@ export const COMMANDS = {
     "POST /vms/*/stop": "vm stop $1",
     "POST /vms/*/migrate": "vm migrate $1 --to=host",
     "POST /vms/*/disks": ["vm disk add $1 !--volume <volume> --bus", "vm disk add $1 !--size <size:size> --bus"],
-    "PATCH /vms/*/disks/*": "vm disk set $1 $2 --bus --boot-first",
+    "PATCH /vms/*/disks/*": "vm disk set $1 $2 --bus --boot-first --iops-limit --bandwidth-limit:size",
     "DELETE /vms/*/disks/*": "vm disk rm $1 $2",
     "POST /vms/*/interfaces": "vm interface add $1 <network> --model",
     "PATCH /vms/*/interfaces/*": "vm interface set $1 $2 --network --model --rate/--no-rate:rate --allow --deny --down/--up",

@@ -3,7 +3,7 @@ import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { computed } from "@preact/signals";
 import { useFetched } from "./answer.js";
 import { callApi } from "./api.js";
-import { now } from "./format.js";
+import { bytes, now } from "./format.js";
 import { all, link } from "./store.js";
 /** Time between two requests: 10 s for each 1,000 VMs, so that the bytes per second do not grow with the cluster. */
 const intervalMs = computed(() => Math.max(1, Math.ceil(all("vm").length / 1000)) * 10_000);
@@ -17,8 +17,14 @@ export function useCurrent(path) {
     return is && !wrong && is.hosts === hosts && at - is.at <= intervalMs.value ? is.answer : undefined;
 }
 export const Unknown = () => _jsx("span", { class: "dim", title: "There is no current figure", children: "unknown" });
-/** A bar for a share of CPU or memory. Its colour warns of a high share, unless that `isHighNormal`. */
-export const LoadBar = ({ percent, label, isHighNormal }) => percent === undefined ? _jsx(Unknown, {}) : (_jsxs("span", { class: "used load", title: label, children: [_jsx("meter", { min: 0, max: 100, ...(!isHighNormal && { low: 80, high: 90, optimum: 0 }), value: percent, "aria-label": label }), _jsxs("span", { children: [Math.round(percent), " %"] })] }));
+/** Describes the limits of a disk. The text is empty if it has none. */
+export function limitsText({ iops_limit, bandwidth_limit, pending_limits }) {
+    const limits = [iops_limit && `${iops_limit} IOPS`, bandwidth_limit && `${bytes(bandwidth_limit)}/s`].filter(Boolean).join(" and ");
+    return pending_limits ? `${limits || "none"} (not in effect yet)` : limits;
+}
+export const latencyText = ({ latency_us }) => (latency_us == null ? "" : `${(latency_us / 1000).toFixed(1)} ms`);
+/** A bar for a share of CPU or memory. Its colour warns of a high share. */
+export const LoadBar = ({ percent, label }) => percent === undefined ? _jsx(Unknown, {}) : (_jsxs("span", { class: "used load", title: label, children: [_jsx("meter", { min: 0, max: 100, low: 80, high: 90, optimum: 0, value: percent, "aria-label": label }), _jsxs("span", { children: [Math.round(percent), " %"] })] }));
 export const BACKUP_TONES = {
     failed: "critical", overdue: "warning", unscheduled: "warning", awaited: "info", current: "ok", excepted: "off",
 };

@@ -50,7 +50,7 @@ export function Alarms() {
               { title: "Severity", by: (alarm) => alarm.severity, show: (alarm) => <SeverityMark of={alarm.severity} /> },
               { title: "Summary", by: (alarm) => alarm.summary, show: (alarm) => <Text of={alarm.summary} /> },
               { title: "Duration", by: (alarm) => alarm.ended_ms! - alarm.since_ms, show: (alarm) => span(alarm.ended_ms! - alarm.since_ms), right: true, wide: true },
-              { title: "Ended", by: (alarm) => alarm.ended_ms!, show: (alarm) => time(alarm.ended_ms!) },
+              { title: "Ended", by: (alarm) => alarm.ended_ms!, show: (alarm) => time(alarm.ended_ms!), wide: true },
             ]} />
         </Section>
       )}

@@ -74,7 +74,7 @@ export function BackupFiles() {
         <b>Backup {id.slice(0, 8)}{backup.at && ` from ${time(Number(backup.at))}`}</b>
       </header>
       <Notice tone="info">
-        {needsChoice ? <>Choose the file system that has your file, because <Text of={failure!} />.</> : "Download a file to this computer, and then copy it into the guest. Nothing here changes the backup or the guest."}
+        {needsChoice ? <>Choose the disk that has your file. <small>The guest's own folders cannot be shown: <Text of={failure!} />.</small></> : "Download a file to this computer, and then copy it into the guest. Nothing here changes the backup or the guest."}
       </Notice>
       {[!needsChoice && failure, download.failure, ...unreadable].map((text) => text && <p key={text} class="wrong" role="alert"><Icon of="critical" /><span><Text of={text} /></span></p>)}
       <Table title="Files" rows={listed?.entries.slice(isFolder ? 1 : 0) ?? []} id={(entry) => entry.name} sort="name"

@@ -54,7 +54,7 @@ function Statuses() {
         { title: "Type", by: (status) => noun(status.type), pick: true, wide: true },
         { title: "Target", by: (status) => status.target ?? "none", pick: true, wide: true },
         { title: "Verified backup", by: (status) => status.verified_age_seconds ?? Number.MAX_SAFE_INTEGER, show: verifiedText },
-        { title: "Policy", by: planText, wide: true },
+        { title: "Policy", by: planText, show: (status) => (!status.policies.length && !status.excepted ? <State of="warning">none</State> : planText(status)), wide: true },
         { title: "Target checked", by: (status) => status.target_check?.ended_ms ?? 0, show: (status) => <Attempt of={status.target_check} />, wide: true },
         { title: "Last backup", by: (status) => status.last_ms ?? 0, show: ({ last_ms }) => (last_ms ? time(last_ms) : "none"), right: true, wide: true },
         { title: "Next backup", by: (status) => status.next_ms ?? 0, show: ({ next_ms }) => next_ms && time(next_ms), right: true, wide: true },

@@ -45,7 +45,9 @@ const HostTable = ({ summary }: { summary?: Summary }) => (
 /** Says how many of a host's VMs would restart if it failed, and why the first of the others would not. */
 function failover({ vms }: HostLoss) {
   const stay = vms.filter((vm) => !vm.to);
-  return vms.length > 0 && `${vms.length - stay.length} of ${vms.length} VMs restart elsewhere${stay[0] ? `; ${stay[0].vm}: ${stay[0].reason}` : ""}`;
+  const share = `${vms.length - stay.length} of ${count(vms.length, "VM")} would restart`;
+  if (!stay[0]) return vms.length > 0 && `${share} elsewhere`;
+  return <><State of="warning">{share}</State><small>{stay[0].vm}{stay.length > 1 && ` and ${stay.length - 1} more`} would not; {stay[0].vm}: {stay[0].reason}</small></>;
 }
 
 /** Lists the open findings of a host's guard. */
@@ -115,7 +117,7 @@ function SummaryTab({ host, detail }: { host: Host; detail?: HostDetail }) {
           ["VMs", vms ? <a href={`/hosts/${host.id}?tab=vms`}>{vms}, with {bytes(memory(host))} of memory</a> : "none"],
         ]} />
         <Card title="In the cluster" of={[
-          ["If it fails", host.state === "up" && loss && failover(loss)], ["Votes", host.voter ? "yes" : "no"], ["Domain", host.failure_domain], ["Address", host.address],
+          ["If it fails", host.state === "up" && loss && failover(loss)], ["Votes", host.voter ? (host.state === "up" ? "yes" : "not now") : "no"], ["Domain", host.failure_domain], ["Address", host.address],
         ]} />
         <Card title="Software" of={[["Version", live ? `Holdfast ${live.version}` : <Unknown />], ["Kernel", live?.kernel]]} />
       </div>
@@ -174,7 +176,7 @@ export function HostPage({ id }: { id: string }) {
         summary: <SummaryTab host={host} detail={detail} />,
         vms: <HostedVms host={host.id} />,
         hardware: <HardwareTab host={host} detail={detail} />,
-        guard: <Section title="Guard"><Guard of={host} /></Section>,
+        guard: <Section title="Guard"><p class="dim">The guard watches this host's files and processes for tampering.</p><Guard of={host} /></Section>,
         events: <History type="host" id={String(host.id)} again={host.state} />,
       }} />
   );

@@ -47,7 +47,8 @@ function verdict(summary?: Summary): [Shape, ComponentChildren, string] {
   if (isShutDown()) return ["warning", "The cluster is out of service", "A shutdown was requested"];
   const served = { healthy: "All data is available", degraded: "All data is available, but the cluster is degraded", stalled: "Some reads and writes are blocked" }[health];
   const critical = urgentAlarms.value.filter((alarm) => alarm.severity === "critical").length;
-  if (critical) return ["critical", `${count(critical, "alarm needs", "alarms need")} attention now`, served];
+  const lesser = urgentAlarms.value.length - critical;
+  if (critical) return ["critical", `${count(critical, "alarm needs", "alarms need")} attention now${lesser ? `, and ${lesser} within days` : ""}`, served];
 
   const found = summary ? concerns(summary) : [];
   const separator = (at: number) => (at === 0 ? "" : at === found.length - 1 ? " and " : ", ");
@@ -130,6 +131,7 @@ export function Overview() {
             { title: "Balance", by: (pool) => pool.balance ?? "", show: (pool) => <State of={pool.balance ?? "unknown"} /> },
             { title: "Provisioned", by: (pool) => pool.provisioned, show: (pool) => bytes(pool.provisioned), right: true, wide: true },
           ]} />
+        <p class="dim">Used space counts all copies, and each disk's journal and metadata.</p>
         {absentDisks > 0 && <p class="reason">These figures include {count(absentDisks, "disk")} on a host that is down.</p>}
       </Section>
       <Section title="Tasks" tools={<a href="/tasks">all</a>}>

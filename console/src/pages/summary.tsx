@@ -10,7 +10,7 @@ import type { DomainPromise, HaStatus, ProtectionCount, Restarts, Summary } from
 export function Failover({ of: { disarmed_until_ms, failure_loses_majority, is_shut_down, unprotected_vms } }: { of: HaStatus }) {
   if (disarmed_until_ms) return <><State of="warning">disarmed</State><small>No VM restarts elsewhere until {time(disarmed_until_ms)}.</small></>;
   if (is_shut_down) return <><State of="warning">none</State><small>No VM restarts until the cluster resumes.</small></>;
-  if (failure_loses_majority) return <><State of="warning">none</State><small>Too few hosts would be left after a failure.</small></>;
+  if (failure_loses_majority) return <><State of="warning">no host to spare</State><small>Too few hosts would be left if one of the running ones failed.</small></>;
   const [worst] = [...unprotected_vms].sort((a, b) => b.vms.length - a.vms.length);
   if (!worst) return <><State of="ok">ready</State><small>Any one host may fail.</small></>;
   return (

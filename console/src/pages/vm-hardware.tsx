@@ -7,8 +7,9 @@ import { resize } from "../actions/volumes.js";
 import { type Action, Buttons, offered, startAction } from "../shared/action.js";
 import { Refused, objectPath, objectSegment } from "../shared/api.js";
 import { openDialog } from "../shared/dialog.js";
-import { bytes } from "../shared/format.js";
+import { bytes, exactBytes } from "../shared/format.js";
 import { Icon } from "../shared/icons.js";
+import { limitsText } from "../shared/load.js";
 import { Section, State } from "../shared/parts.js";
 import { mayOn, permits } from "../shared/rights.js";
 import { all, readOnlyReason, may, one } from "../shared/store.js";
@@ -124,6 +125,25 @@ const ChangeDisk = ({ vm, it, path }: { vm: Vm; it: VmDisk; path: string }) =>
     </button>
   );
 
+/** Returns the action that changes a disk's limits. An admin on a tag must not lift them. */
+const changeLimits = (vm: Vm): Action<VmDisk> => ({
+  label: "Limit…", role: "admin", fits: (disk) => !disk.detaching,
+  run: (disk) =>
+    openDialog({
+      title: `Limit disk ${disk.volume} of ${vm.name}`, about: "The limits count reads and writes together, and take effect at once. The guest's further requests wait.",
+      fields: [
+        { name: "iops_limit", label: "IOPS", kind: "number", value: disk.iops_limit ?? undefined, hint: "requests per second, at least 10; empty for no limit" },
+        { name: "bandwidth_limit", label: "Bandwidth", kind: "size", value: disk.bandwidth_limit ? exactBytes(disk.bandwidth_limit) : "", hint: "per second, like 50M; empty for no limit" },
+      ],
+      verb: "Change",
+      request: (values) => ["PATCH", `${objectPath("vms", vm)}/${diskPath(disk)}`, { iops_limit: 0, bandwidth_limit: 0, ...values }, vm],
+    }),
+});
+
+const DiskLimits = ({ vm, of }: { vm: Vm; of: VmDisk }) => (
+  <Changeable what={`limits of ${of.volume}`} action={changeLimits(vm)} it={of}>{limitsText(of) || "none"}</Changeable>
+);
+
 const ALLOWANCES: [Allowance, string][] = [["mac-spoofing", "other MAC addresses"], ["dhcp-server", "DHCP answers"], ["spanning-tree", "spanning tree frames"]];
 
 /** Button that changes an interface's network, model, link, rate limit and filter. */
@@ -164,10 +184,11 @@ export const VmHardwareTab = ({ vm }: { vm: Vm }) => (
         <Table rows={vm.disks} id={(disk) => disk.volume} empty="No disks."
           act={(disk) => <><ChangeDisk vm={vm} it={disk} path={diskPath(disk)} /><Remove vm={vm} what={`disk ${disk.volume}`} path={diskPath(disk)} /></>}
           columns={[
-            { title: "Volume", by: (disk) => disk.volume, show: (disk) => <a href={`/volumes/${disk.volume}`}>{disk.volume}</a> },
+            { title: "Volume", by: (disk) => disk.volume, show: (disk) => <><a href={`/volumes/${disk.volume}`}>{disk.volume}</a>{disk.cloud_init && <div class="dim">name and data for the first boot</div>}</> },
             { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => <State of={disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown")}>{disk.deleting ? "detaching, then deleted" : disk.detaching ? "detaching" : undefined}</State>, wide: true },
             { title: "Size", by: (disk) => disk.size, show: (disk) => <DiskSize of={disk} />, right: true },
             { title: "Bus", by: (disk) => disk.bus, show: (disk) => <>{disk.bus}{disk.pending_bus && <div class="dim">{disk.pending_bus} at next start</div>}</>, wide: true },
+            { title: "Limits", by: limitsText, show: (disk) => !disk.cloud_init && <DiskLimits vm={vm} of={disk} /> },
           ]} />
       </Section>
       <Section title="Networks" tools={<Buttons of="vm" it={vm} part="networks" />}>

@@ -4,12 +4,12 @@ import { BatchButtons, BatchProgress } from "../actions/vm-batch.js";
 import { ActionMenu, Creations, SelectedVms } from "../shared/action.js";
 import { bytes, now, roughSpan, time } from "../shared/format.js";
 import { Icon } from "../shared/icons.js";
-import { BACKUP_TONES, BACKUP_WORDS, Unknown, useCurrent } from "../shared/load.js";
+import { BACKUP_TONES, BACKUP_WORDS, Unknown, latencyText, limitsText, useCurrent } from "../shared/load.js";
 import { Section, State, Text, HostLink } from "../shared/parts.js";
-import { param } from "../shared/place.js";
+import { param, setParam } from "../shared/place.js";
 import { all, hostName, one, may } from "../shared/store.js";
 import { type Column, type Grouping, Table } from "../shared/table.js";
-import type { Vm, VmSummaries, VmSummary } from "../shared/types.js";
+import type { DiskLoad, Vm, VmSummaries, VmSummary } from "../shared/types.js";
 
 const addresses = (vm: Vm) => vm.interfaces.flatMap((one) => one.addresses);
 const tags = (vm: Vm) => vm.tags ?? [];
@@ -46,16 +46,48 @@ const Backup = ({ of: { backup, last_backup_ms } }: { of: VmSummary }) => (
   </State>
 );
 
+const showsDisks = () => param("show") === "disks";
+
+/** Returns the columns that rank VMs by the load of their disks. */
+function diskColumns(load: (vm: Vm) => DiskLoad | undefined): Column<Vm>[] {
+  const figure = (title: string, by: (of: DiskLoad) => number, show: (of: DiskLoad) => string | number, wide = true): Column<Vm> => ({
+    title, right: true, wide, by: (vm) => (load(vm) ? by(load(vm)!) : -1), show: (vm) => vm.host != null && (load(vm) ? show(load(vm)!) : <Unknown />),
+  });
+  const limits = (vm: Vm) => vm.disks.filter(limitsText).map((disk) => `${disk.volume}: ${limitsText(disk)}`).join("; ");
+  return [
+    figure("IOPS", (of) => of.iops, (of) => of.iops, false),
+    figure("Bandwidth", (of) => of.bandwidth, (of) => `${bytes(of.bandwidth)}/s`),
+    figure("Latency", (of) => of.latency_us ?? 0, latencyText),
+    {
+      title: "Limits", by: limits, wide: true, shrinks: true,
+      show: (vm) => <>{load(vm)?.at_limit && <State of="warning">reached</State>} <a href={`/vms/${vm.name}?tab=hardware`} title={limits(vm)}>{limits(vm) || "none"}</a></>,
+    },
+  ];
+}
+
+function ColumnPicker() {
+  const choose = (value: string) => {
+    setParam("show", value);
+    setParam("sort", value && "-iops");
+  };
+  return (
+    <select class="grouping" aria-label="Columns" value={showsDisks() ? "disks" : ""} onChange={(event) => choose(event.currentTarget.value)}>
+      <option value="">General</option>
+      <option value="disks">Disk load</option>
+    </select>
+  );
+}
+
 function useColumns(): Column<Vm>[] {
   const answer = useCurrent<VmSummaries>("/summary/vms");
   const summaries = useMemo(() => new Map(answer?.vms.map((it) => [it.id, it])), [answer]);
   const summary = (vm: Vm) => summaries.get(vm.id);
   const load = (vm: Vm) => (upSince(vm) ? summary(vm)?.load : undefined);
   const use = (vm: Vm, used: string | null | undefined, size: string | number) =>
-    vm.host == null ? <small>{size}</small> : <>{used ?? <Unknown />} <small>of {size}</small></>;
+    vm.host == null || vm.state === "unknown" ? <small>{size}</small> : <>{used ?? <Unknown />} <small>of {size}</small></>;
   // A short name such as `db` would also match the digits of many MAC addresses.
   const seeksMac = /\b[\da-f]{2}:[\da-f]{2}|([\da-f][-.]?){6}/i.test(param("q"));
-  return [
+  const first: Column<Vm>[] = [
     {
       title: "VM", by: (vm) => vm.name, show: (vm) => <Name of={vm} />, short: true,
       keywords: (vm) => [vm.note ?? "", vm.image ?? "", vm.windows ? "windows" : "", ...vm.interfaces.flatMap((one) => [one.network, ...(seeksMac ? spellings(one.mac) : [])])],
@@ -66,8 +98,10 @@ function useColumns(): Column<Vm>[] {
       show: (vm) => hasPendingChanges(vm) && <a href="/vms?q=changes:pending" title={PENDING}><State of="pending" tone="info" /></a>,
     },
     { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && <HostLink id={vm.host} />, short: true },
+  ];
+  const general: Column<Vm>[] = [
     { title: "CPU", by: (vm) => load(vm)?.cpu_percent ?? -1, show: (vm) => use(vm, load(vm) && `${load(vm)!.cpu_percent} %`, vm.cpus), right: true, wide: true },
-    { title: "Memory", by: (vm) => load(vm)?.memory_used ?? -1, show: (vm) => use(vm, load(vm) && bytes(Math.min(load(vm)!.memory_used, vm.memory)), bytes(vm.memory)), right: true, wide: true },
+    { title: "Memory on host", by: (vm) => load(vm)?.memory_used ?? -1, show: (vm) => use(vm, load(vm) && bytes(Math.min(load(vm)!.memory_used, vm.memory)), bytes(vm.memory)), right: true, wide: true },
     { title: "Uptime", by: (vm) => -(upSince(vm) ?? Number.MAX_SAFE_INTEGER), show: (vm) => upSince(vm) && <Since at={upSince(vm)!} />, right: true, wide: true },
     {
       title: "Addresses", by: (vm) => addresses(vm).join(" "), wide: true, rare: true, short: true,
@@ -83,6 +117,7 @@ function useColumns(): Column<Vm>[] {
     },
     { title: "Reason", by: (vm) => vm.reason ?? "", show: (vm) => <span title={vm.reason ?? ""}><Text of={vm.reason ?? ""} /></span>, wide: true, rare: true, shrinks: true },
   ];
+  return [...first, ...(showsDisks() ? diskColumns((vm) => (load(vm) && summary(vm)?.disk_load) ?? undefined) : general)];
 }
 
 const menu = (vm: Vm) => <ActionMenu of="vm" it={vm} name={vm.name} />;
@@ -99,7 +134,7 @@ function groupings(): Grouping<Vm>[] {
 
 export const Machines = () => (
   <Table title="VMs" rows={all("vm")} id={(vm) => vm.name} identity={(vm) => vm.id} sort="vm" columns={useColumns()} tools={<Creations of="vm" />}
-    groupings={groupings()} selected={(vms) => <><SelectedVms them={vms} /><BatchButtons them={vms} /></>} footer={<BatchProgress />}
+    groupings={groupings()} views={<ColumnPicker />} selected={(vms) => <><SelectedVms them={vms} /><BatchButtons them={vms} /></>} footer={<BatchProgress />}
     act={menu} empty={may("viewer") ? "No VMs yet." : "No VM has a tag on which you have a role."} />
 );
 

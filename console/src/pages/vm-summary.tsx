@@ -7,11 +7,11 @@ import { useAnswer } from "../shared/answer.js";
 import { identity } from "../shared/api.js";
 import { Charts } from "../shared/charts.js";
 import { bytes, count, now, time } from "../shared/format.js";
-import { BACKUP_TONES, BACKUP_WORDS, LoadBar, Unknown, useCurrent } from "../shared/load.js";
+import { BACKUP_TONES, BACKUP_WORDS, LoadBar, Unknown, latencyText, useCurrent } from "../shared/load.js";
 import { Age, Facts, HostLink, State, Text } from "../shared/parts.js";
 import { permits } from "../shared/rights.js";
 import { hostName, link, may, one } from "../shared/store.js";
-import type { HaStatus, Thumbnail, Vm, VmSummaries, VmSummary } from "../shared/types.js";
+import type { DiskLoad, HaStatus, Thumbnail, Vm, VmSummaries, VmSummary } from "../shared/types.js";
 import { Card } from "./object.js";
 import { Origin } from "./snapshots.js";
 
@@ -39,7 +39,7 @@ function Addresses({ vm }: { vm: Vm }) {
     <>
       {vm.interfaces.map(({ mac, network, addresses, static_address }) => (
         <div key={mac}>
-          {addresses.join(", ") || <span class="dim">{static_address ? `created with ${static_address}` : "not reported by a guest agent"}</span>} <small>on {network}</small>
+          {addresses.join(", ") || <span class="dim">{static_address ? `created with ${static_address}` : "not reported by a guest agent"}</span>} <small>on {network === "user" ? "the NAT network" : `network ${network}`}</small>
         </div>
       ))}
     </>
@@ -58,7 +58,7 @@ function Failover({ vm }: { vm: Vm }) {
 
   if (ha.disarmed_until_ms) return verdict("warning", "disarmed", `No VM restarts elsewhere until ${time(ha.disarmed_until_ms)}.`);
   if (ha.is_shut_down) return verdict("warning", "not protected", "No VM restarts until the cluster resumes.");
-  if (ha.failure_loses_majority) return verdict("warning", "not protected", "Too few hosts would be left after a failure.");
+  if (ha.failure_loses_majority) return verdict("warning", "not protected", "Too few hosts would be left if its host failed now.");
 
   const stranded = ha.unprotected_vms.flatMap((loss) => loss.vms).find((it) => it.vm === vm.name);
   if (stranded) return verdict("warning", "not protected", `It could not restart: ${stranded.reason ?? "no other host can run it"}.`);
@@ -79,8 +79,15 @@ function Copies({ vm }: { vm: Vm }) {
 
   const worst = volumes.find(({ health }) => health === "stalled") ?? volumes.find(({ health }) => health !== "healthy");
   const copies = Math.min(...volumes.map((volume) => volume.copies));
-  return <><State of={worst?.health ?? "healthy"} /><small>{copies === 1 ? "Only one copy." : worst ? `Meant to have ${copies} copies.` : `${copies} copies.`}</small></>;
+  return <><State of={worst?.health ?? "healthy"} /><small>{copies === 1 ? "Only one copy." : worst ? `Not all of its ${copies} copies are usable.` : `${copies} copies.`}</small></>;
 }
+
+const DiskUse = ({ vm, of }: { vm: Vm; of: DiskLoad }) => (
+  <>
+    {of.latency_us != null ? `${of.iops} IOPS, ${bytes(of.bandwidth)}/s, ${latencyText(of)}` : "idle"}
+    {of.at_limit && <> <a href={`/vms/${vm.name}?tab=hardware`}><State of="warning">at its limit</State></a></>}
+  </>
+);
 
 function lastStop({ ended }: Vm) {
   if (!ended) return undefined;
@@ -92,11 +99,11 @@ export function VmSummaryTab({ vm }: { vm: Vm }) {
   const summary = useCurrent<VmSummaries>("/summary/vms")?.vms.find(({ id }) => id === vm.id);
   const load = (hasGuest(vm) && summary?.load) || undefined;
   const usage = (bar: ComponentChildren, size: string) => (vm.host == null ? size : <>{bar} <small>of {size}</small></>);
-  // A guest fills its memory with caches, so a full bar is no warning.
-  const memory = <LoadBar percent={load && Math.min(100, (100 * load.memory_used) / vm.memory)} label="memory that the VM occupies on its host" isHighNormal />;
+  // A guest fills its memory with caches, so a bar would always look like a shortage.
+  const memory = load ? bytes(Math.min(load.memory_used, vm.memory)) : <Unknown />;
 
   const origins = new Set(vm.disks.flatMap((disk) => one("volume", disk.volume)?.origin ?? []));
-  const diskSizes = vm.disks.map((disk) => bytes(disk.size)).join(", ");
+  const diskSizes = vm.disks.filter((disk) => !disk.cloud_init).map((disk) => bytes(disk.size)).join(", ");
   return (
     <>
       <div class="cards">
@@ -104,8 +111,9 @@ export function VmSummaryTab({ vm }: { vm: Vm }) {
         <Card title="Now" of={[
           ["Addresses", <Addresses vm={vm} />],
           ["CPU", usage(<LoadBar percent={load?.cpu_percent} label="CPU in use" />, count(vm.cpus, "CPU"))],
-          ["Memory", usage(memory, `${bytes(vm.memory)}, with its caches and QEMU`)],
+          ["Memory", usage(memory, `${bytes(vm.memory)}${load ? " occupied on its host, including the guest's caches" : ""}`)],
           ["Disks", diskSizes && <a href={`/vms/${vm.name}?tab=hardware`}>{diskSizes}</a>],
+          ["Disk load", vm.host != null && (load && summary?.disk_load ? <DiskUse vm={vm} of={summary.disk_load} /> : <Unknown />)],
           ["Host", vm.host && <HostLink id={vm.host} />],
           ["Started", vm.started_ms && <Age at={vm.started_ms} />],
         ]} />
@@ -118,8 +126,8 @@ export function VmSummaryTab({ vm }: { vm: Vm }) {
       <Facts of={[
         ["Tags", vm.tags?.join(", ") || undefined],
         ["Note", !!vm.note && vm.note.split("\n").map((line) => <div>{line}</div>)],
-        ["Image", vm.image],
-        ["Clone of", origins.size > 0 && [...origins].map((origin) => <div key={origin}><Origin of={origin} /></div>)],
+        [one("image", vm.image ?? "")?.template ? "Template" : "Image", vm.image],
+        ["Clone of", !vm.image && origins.size > 0 && [...origins].map((origin) => <div key={origin}><Origin of={origin} /></div>)],
         ["Created", <Age at={vm.created_ms} />],
         ["Last stopped", lastStop(vm)],
       ]} />

@@ -24,6 +24,8 @@ function RollbackMark({ of }: { of?: RollbackState | null }) {
   return of === "running" ? <State of={of} tone="busy">rolling back</State> : <State of={of} tone="critical">read-only (task interrupted)</State>;
 }
 
+const copiesText = ({ copies, health }: Objects["volume"]) => (health === "healthy" ? copies : `${copies} wanted`);
+
 export function Volumes() {
   const of = owners();
   return (
@@ -34,7 +36,7 @@ export function Volumes() {
         { title: "Volume", by: (volume) => volume.name, show: (volume) => <a href={`/volumes/${volume.name}`}>{volume.name}</a> },
         { title: "State", by: (volume) => volume.health, show: (volume) => <><State of={volume.health} /> <RollbackMark of={volume.rollback} /></>, pick: true },
         { title: "Size", by: (volume) => volume.size, show: (volume) => bytes(volume.size), right: true },
-        { title: "Copies", by: (volume) => volume.copies, right: true, wide: true },
+        { title: "Copies", by: (volume) => volume.copies, show: copiesText, right: true, wide: true },
         { title: "Snapshots", by: (volume) => volume.snapshots ?? 0, right: true, wide: true, rare: true },
         { title: "Used by", by: (volume) => of.get(volume.name) ?? "", wide: true },
         { title: "Pool", by: (volume) => volume.pool, wide: true },
@@ -43,13 +45,16 @@ export function Volumes() {
   );
 }
 
-const Copy = ({ of: { host, state, resync } }: { of: SegmentCopy }) => (
-  <State of={state}>
-    {hostName(host)}
-    {state !== "in-sync" && ` ${state}`}
-    {resync && resync.total_bytes > 0 && ` ${Math.floor((100 * resync.done_bytes) / resync.total_bytes)} %`}
-  </State>
-);
+function Copy({ of: { host, state: reported, resync } }: { of: SegmentCopy }) {
+  const state = one("host", host)?.state === "down" ? "unavailable" : reported;
+  return (
+    <State of={state}>
+      {hostName(host)}
+      {state !== "in-sync" && ` ${state}`}
+      {resync && resync.total_bytes > 0 && ` ${Math.floor((100 * resync.done_bytes) / resync.total_bytes)} %`}
+    </State>
+  );
+}
 
 /** Fetches the details of a volume. They need a role in the whole cluster. */
 function useDetail(volume: Objects["volume"]): Partial<VolumeDetail> {
@@ -113,7 +118,7 @@ function SummaryTab({ volume }: { volume: Objects["volume"] }) {
   return (
     <>
       <div class="cards">
-        <Card title="Storage" of={[["Size", bytes(volume.size)], ["Pool", volume.pool], ["Copies", volume.copies], ["Snapshots", volume.snapshots]]} />
+        <Card title="Storage" of={[["Size", bytes(volume.size)], ["Pool", volume.pool], ["Copies", copiesText(volume)], ["Snapshots", volume.snapshots]]} />
         <Card title="Use" of={[
           ["Used by", !owner ? "no VM" : one("vm", owner) ? <a href={`/vms/${owner}`}>{owner}</a> : `image ${owner}`],
           ["Clone of", volume.origin && <Origin of={volume.origin} />],
@@ -123,6 +128,13 @@ function SummaryTab({ volume }: { volume: Objects["volume"] }) {
       <Charts of={`volume:${volume.name}`} />
     </>
   );
+}
+
+/** Leads to the backups of the VM whose disk the volume is. They are not listed among the volume's own. */
+function VmBackups({ of }: { of: Objects["volume"] }) {
+  const vm = all("vm").find(({ disks }) => disks.some(({ volume }) => volume === of.name));
+  if (!vm) return null;
+  return <Notice tone="info">This is a disk of {vm.name}, so look at the <a href={`/vms/${vm.name}?tab=backups`}>backups of that VM</a> first. This tab has only backups of the volume alone.</Notice>;
 }
 
 export function Volume({ name }: { name: string }) {
@@ -136,7 +148,7 @@ export function Volume({ name }: { name: string }) {
       tabs={{
         summary: <SummaryTab volume={volume} />,
         snapshots: may("viewer") && <Snapshots of={named} volumes={[name]} tools={<Buttons of="volume" it={volume} part="snapshots" />} />,
-        backups: may("viewer") && <BackupSummary of={named} tools={<Buttons of="volume" it={volume} part="backups" />} />,
+        backups: may("viewer") && <><VmBackups of={volume} /><BackupSummary of={named} tools={<Buttons of="volume" it={volume} part="backups" />} /></>,
         copies: may("viewer") && <CopiesTab volume={volume} />,
         clients: may("viewer") && <ClientsTab volume={volume} />,
         events: <History type="volume" id={name} again={[volume.health, volume.reservations_version]} />,

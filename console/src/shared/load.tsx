@@ -2,9 +2,9 @@
 import { computed } from "@preact/signals";
 import { useFetched } from "./answer.js";
 import { callApi } from "./api.js";
-import { now } from "./format.js";
+import { bytes, now } from "./format.js";
 import { all, link } from "./store.js";
-import type { Protection } from "./types.js";
+import type { DiskLoad, Protection, VmDisk } from "./types.js";
 
 /** Time between two requests: 10 s for each 1,000 VMs, so that the bytes per second do not grow with the cluster. */
 const intervalMs = computed(() => Math.max(1, Math.ceil(all("vm").length / 1000)) * 10_000);
@@ -21,11 +21,19 @@ export function useCurrent<T>(path: string | undefined): T | undefined {
 
 export const Unknown = () => <span class="dim" title="There is no current figure">unknown</span>;
 
-/** A bar for a share of CPU or memory. Its colour warns of a high share, unless that `isHighNormal`. */
-export const LoadBar = ({ percent, label, isHighNormal }: { percent?: number; label: string; isHighNormal?: boolean }) =>
+/** Describes the limits of a disk. The text is empty if it has none. */
+export function limitsText({ iops_limit, bandwidth_limit, pending_limits }: VmDisk) {
+  const limits = [iops_limit && `${iops_limit} IOPS`, bandwidth_limit && `${bytes(bandwidth_limit)}/s`].filter(Boolean).join(" and ");
+  return pending_limits ? `${limits || "none"} (not in effect yet)` : limits;
+}
+
+export const latencyText = ({ latency_us }: DiskLoad) => (latency_us == null ? "" : `${(latency_us / 1000).toFixed(1)} ms`);
+
+/** A bar for a share of CPU or memory. Its colour warns of a high share. */
+export const LoadBar = ({ percent, label }: { percent?: number; label: string }) =>
   percent === undefined ? <Unknown /> : (
     <span class="used load" title={label}>
-      <meter min={0} max={100} {...(!isHighNormal && { low: 80, high: 90, optimum: 0 })} value={percent} aria-label={label} />
+      <meter min={0} max={100} low={80} high={90} optimum={0} value={percent} aria-label={label} />
       <span>{Math.round(percent)} %</span>
     </span>
   );

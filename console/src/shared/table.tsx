@@ -58,6 +58,8 @@ interface Props<T> {
   /** Content between the heading and the rows. */
   subtitle?: ComponentChildren;
   tools?: ComponentChildren;
+  /** Further controls for the choice of what is listed. */
+  views?: ComponentChildren;
   /** Renders the bulk actions for the listed rows. */
   many?: (found: T[]) => ComponentChildren;
   /** Gives each row a checkbox, and renders the actions for the rows that are both ticked and listed. */
@@ -150,6 +152,7 @@ export function Table<T>(props: Props<T>) {
               onInput={(event) => setParam("q", event.currentTarget.value)} />
           </label>
           {props.groupings && <GroupPicker of={props.groupings} chosen={grouping} />}
+          {props.views}
           {facet && <Picker rows={found} facet={facet} picked={picked} />}
           <span class="tools">{props.many?.(shown)}{props.tools}</span>
         </header>

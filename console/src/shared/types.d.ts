@@ -166,7 +166,7 @@ export type ChangeVm = { add_after?: (string)[]; add_tags?: (string)[]; after?: 
 export type ChangeVmBalance = { automatic: boolean; };
 
 /** A request to change a disk of a virtual machine. Omitted fields stay unchanged. */
-export type ChangeVmDisk = { boot_first?: boolean; bus?: DiskBus | null; };
+export type ChangeVmDisk = { bandwidth_limit?: number | null; boot_first?: boolean; bus?: DiskBus | null; iops_limit?: number | null; };
 
 /** A changed backup target. */
 export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; chunk_bytes?: number | null; credentials?: Record<string, string | null>; damage?: string | null; described?: BackupAttempt | null; failed_hosts: Record<string, string>; id?: number | null; location: string; losses: (string)[]; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; revision?: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
@@ -284,6 +284,9 @@ export type DiskFill = { host: number; id: string; path: string; size: number; u
 
 /** A page of a list. */
 export type DiskList = { items: (Disk)[]; next?: string | null; revision: number; total: number; };
+
+/** The requests of a virtual machine's disks during the last few seconds. */
+export type DiskLoad = { at_limit: boolean; bandwidth: number; iops: number; latency_us?: number | null; };
 
 /** State of a disk. - `ok`: In use. - `full`: In use, but without space for new data. Overwrites and discards are still accepted. - `nearly-full`: In use, with little free space. No new volumes are placed on the disk. - `failed`: Not in use, because of a failed flush or a metadata error. - `missing`: The disk is absent, or its host is down. - `silent`: The disk is present but does not respond. - `slow`: In use, but responding too slowly. - `preparing`: The host is initialising the disk before its first use. The disk has no ID or size yet. - `evacuating`: In use, while its copies move to other disks. The disk receives no new copies. - `evacuated`: All copies have moved to other disks, so the disk can be removed. - `locked`: The disk is encrypted, and waits until it is unlocked. Its data is intact. */
 export type DiskState = "ok" | "full" | "nearly-full" | "failed" | "missing" | "silent" | "slow" | "preparing" | "evacuating" | "evacuated" | "locked";
@@ -957,7 +960,7 @@ export type VmBatch = { active: (string)[]; cancelled: number; done: number; fai
 export type VmCloudInit = { gateway?: string | null; has_password: boolean; instance_id?: string | null; ip?: string | null; name_servers?: (string)[]; password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; user_data_kind?: UserDataKind | null; user_data_sha256?: string | null; volume?: string | null; };
 
 /** A disk of a virtual machine. */
-export type VmDisk = { attaching: boolean; bus: DiskBus; cloud_init?: boolean; copies?: number; deleting?: boolean; detaching: boolean; outlives_vm: boolean; pending_bus?: DiskBus | null; pool?: string; read_only: boolean; size: number; volume: string; };
+export type VmDisk = { attaching: boolean; bandwidth_limit?: number | null; bus: DiskBus; cloud_init?: boolean; copies?: number; deleting?: boolean; detaching: boolean; iops_limit?: number | null; outlives_vm: boolean; pending_bus?: DiskBus | null; pending_limits?: boolean; pool?: string; read_only: boolean; size: number; volume: string; };
 
 /** Details of how a virtual machine stopped. */
 export type VmEnded = { at_ms: number; cause: string; host: number; host_name: string; reason: string; };
@@ -990,7 +993,7 @@ export type VmState = "creating" | "stopped" | "pending" | "starting" | "running
 export type VmSummaries = { at_ms: number; vms: (VmSummary)[]; };
 
 /** The load and the backups of a virtual machine. */
-export type VmSummary = { backup: Protection; id: number; last_backup_ms?: number | null; load?: Load | null; };
+export type VmSummary = { backup: Protection; disk_load?: DiskLoad | null; id: number; last_backup_ms?: number | null; load?: Load | null; };
 
 /** The work for each virtual machine of a batch. */
 export type VmWork = { migrate: MigrateVm; } | { snapshot: CreateSnapshot; } | { backup: VmWorkBackup; } | { tag: VmWorkTag; };

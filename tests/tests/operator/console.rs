@@ -313,7 +313,8 @@ fn the_console_names_what_is_missing_and_queues_work_for_a_group_of_vms() {
     browser.open(&format!("https://{}:7402/vms/web", cluster.address(1)));
     choose(&mut browser, "Protect", "Restore from a backup…");
     browser.wait_text(&["Restore files…"]);
-    let names = "[...document.querySelectorAll('main tbody td:first-child')].map((cell) => cell.innerText).join()";
+    let names =
+        "[...document.querySelectorAll('main tbody td:first-child')].map((cell) => cell.innerText).join()";
     assert_eq!(browser.evaluate(names), "web");
     click(&mut browser, "main", "Restore…");
     submit(&mut browser, "", "Restore");
@@ -474,7 +475,7 @@ fn the_summary_of_a_vm_fits_the_window_and_shows_its_screen_only_to_operators() 
         browser.open(&link(&cluster, 1, role));
         browser.wait_text(&["1 host up", role]);
         browser.open(&format!("https://{}:7402/vms/web", cluster.address(1)));
-        browser.wait_text(&["Addresses", "of 64 MiB", "not protected", "no policy covers it"]);
+        browser.wait_text(&["Addresses", "of 64 MiB", "not protected", "without policy"]);
     };
 
     visit(&mut browser, "viewer");
@@ -705,7 +706,7 @@ fn change_hardware(browser: &mut Browser, cluster: &Cluster) {
     submit(browser, "field('size').value = '48M'", "Resize");
     browser.wait_text(&["48 MiB"]);
     open_tab(browser, "summary");
-    browser.wait_text(&["2 CPUs", "No picture: the VM is stopped", "no policy covers it"]);
+    browser.wait_text(&["2 CPUs", "No picture: the VM is stopped", "without policy"]);
 
     let vm = cluster.json(1, &["vm", "show", "web"]);
     let hardware = serde_json::json!([
