@@ -58,7 +58,8 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
         bus: disk.bus,
         physical_block_size: Some(vm.spec.settings.physical_block_size),
         reports_errors: map.may_have_unreadable_blocks(disk.volume),
-        limits: disk.limits,
+        // A rollback can bring back a bus that takes no limits.
+        limits: if disk.bus.takes_limits() { disk.limits } else { Default::default() },
         has_pending_limits: false,
     };
 

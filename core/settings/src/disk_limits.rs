@@ -17,6 +17,14 @@ pub struct DiskLimits {
     pub bandwidth: u64,
 }
 
+impl crate::DiskBus {
+    /// Returns true if a disk on this bus can have limits. On the others, QEMU freezes the whole guest if it aborts a request
+    /// that waits for a limit.
+    pub fn takes_limits(self) -> bool {
+        matches!(self, Self::Virtio | Self::VirtioScsi)
+    }
+}
+
 impl DiskLimits {
     pub fn is_unlimited(&self) -> bool {
         *self == Self::default()

@@ -388,7 +388,7 @@ resource "holdfast_vm" "empty" {
   name             = "empty"
   disk_size        = "1M"
   disk_bus         = "sata"
-  disk_iops_limit  = 500
+  disk_iops_limit  = 0
   copies           = 2
   memory           = "128M"
   after            = [holdfast_vm.many[0].name]
@@ -408,12 +408,12 @@ resource "holdfast_vm" "empty" {
     def limits():
         return [(disk["iops_limit"], disk["bandwidth_limit"]) for disk in get("vms/empty")["disks"]]
 
-    same(limits(), [(500, None), (None, None), (None, 20 << 20)])
+    same(limits(), [(None, None), (None, None), (None, 20 << 20)])
 
     site.edit(("= 2", "= 3"), ('"sata"', '"virtio"'), ("running          = false", ""))
-    site.edit(("= 500", "= 0"), ('"20M"', '"0"\n    iops_limit = 70'))
+    site.edit(("_limit  = 0", "_limit  = 500"), ('"20M"', '"0"\n    iops_limit = 70'))
     site.apply("1 changed")
-    same(limits(), [(None, None), (None, None), (70, None)])
+    same(limits(), [(500, None), (None, None), (70, None)])
     same((get("volumes/empty")["copies"], get("vms/empty")["state"]), (3, "running"))
 
     # The VM has no system that could release a disk. The disk stays, with its data, once its block is back.

@@ -113,6 +113,8 @@ fn the_busiest_vm_is_found_and_its_limit_follows_it_to_another_host_and_into_its
     let listed = cluster.run(1, "vm ls --sort latency");
     assert!(listed.contains("web-2: at most 20 IOPS and 50 MiB/s"), "{listed}");
 
+    assert!(!cluster.run(1, "events --vm web").contains("boot first"));
+
     let repository = cluster.folder().join("repository");
     cluster.cli(1, &["backup", "target", "add", &repository.to_string_lossy()]);
     cluster.run(1, "vm disk set web web-2 --iops-limit 0");
@@ -130,9 +132,11 @@ fn the_busiest_vm_is_found_and_its_limit_follows_it_to_another_host_and_into_its
         assert_eq!([&disks[0]["iops_limit"], &disks[1]["iops_limit"]], [&json!(null), &json!(20)], "{copy}");
     }
 
-    for (option, reason) in
-        [("--iops-limit 9", "from 10 IOPS to"), ("--bandwidth-limit 1K", "from 1 MiB/s to")]
-    {
+    for (option, reason) in [
+        ("--iops-limit 9", "from 10 IOPS to"),
+        ("--bus pvscsi", "pvscsi cannot have limits"),
+        ("--bandwidth-limit 1K", "from 1 MiB/s to"),
+    ] {
         let said = cluster.refused(1, &Vec::from_iter(format!("vm disk set web web-2 {option}").split(' ')));
         assert!(said.contains(reason), "{said}");
     }

@@ -194,8 +194,8 @@ detached from this virtual machine stays as it was, and is not deleted.")]
   holdfast vm disk set erp erp --bus virtio
   holdfast vm disk set web web-2 --boot-first
 
-Limits count reads and writes together, and take effect at once. The bus and the boot order
-change at the next start.")]
+Limits count reads and writes together, but not discards, and take effect at once. They need the
+bus virtio or virtio-scsi. The bus and the boot order change at the next start.")]
     Set {
         /// Name of the virtual machine
         #[arg(value_parser = value::object)]

@@ -118,7 +118,7 @@ const DISK_COLUMNS: [&str; 7] = ["NAME", "STATE", "HOST", "IOPS", "BANDWIDTH", "
 fn disk_row(Listed { vm, summary }: &Listed) -> [String; 7] {
     let load = summary.as_ref().and_then(|summary| summary.disk_load);
     let limits = vm.disks.iter().filter_map(|disk| Some(format!("{}: {}", disk.volume, disk.limits_text()?)));
-    let reached = if load.is_some_and(|load| load.at_limit) { "reached; " } else { "" };
+    let reached = if load.is_some_and(|load| load.at_limit) { "one is reached; " } else { "" };
 
     [
         vm.name.clone(),

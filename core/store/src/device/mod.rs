@@ -1,5 +1,6 @@
 //! The requests in flight on a disk, and what their completions show about the device's health.
 
+mod batch_floor;
 mod failed_reads;
 mod no_space;
 mod overtaken;
@@ -131,9 +132,10 @@ impl Device {
         self.sharing.is_shared().then(|| self.sharing.batch_bytes())
     }
 
-    /// Notes that the journal submits a batch. `bytes` includes the data that bypasses the ring.
-    pub(crate) fn batch_began(&mut self, bytes: u64) {
-        self.sharing.batch_began(bytes);
+    /// Notes that the journal submits a batch. `bytes` includes the data that bypasses the ring. A batch `tests_floor`
+    /// if it has such data, and leaves appends waiting (`batch_floor.rs`).
+    pub(crate) fn batch_began(&mut self, bytes: u64, tests_floor: bool) {
+        self.sharing.batch_began(bytes, tests_floor);
     }
 
     /// Notes that the journal's batch has become durable after the time `took`.

@@ -10,6 +10,7 @@
 //! To the rest of the store, a held piece is a request in flight that the device is slow to execute. The journal's
 //! appends take their turns before they are admitted (`journal/admission.rs`), and ask here for the size of a batch.
 
+use super::batch_floor::BatchFloor;
 use super::bytes_of;
 use crate::fair_queue::FairQueue;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -21,8 +22,6 @@ use holdfast_types::{
 const PIECE_BYTES: u64 = 32 << 10;
 const MAX_PIECE_BYTES: u64 = 256 << 10;
 const MAX_WINDOW_BYTES: u64 = 4 << 20;
-/// Smallest limit of a journal batch, so that writes advance even if reads have narrowed the window.
-const MIN_BATCH_BYTES: u64 = 32 << 10;
 /// Size of a resync's pieces while no client uses the disk.
 const IDLE_PIECE_BYTES: u64 = 128 << 10;
 /// A resync's window while no client uses the disk. A wider one would delay the journal so much that the disk counts as slow.
@@ -30,10 +29,10 @@ const IDLE_WINDOW_BYTES: u64 = 4 * IDLE_PIECE_BYTES;
 /// Time after a flow's last request from which it no longer counts. A client that waits for other disks sends requests
 /// rarely, and must not find this disk overloaded too.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
-/// The time that a request may take on a shared device, in halves of its time on the idle one.
-const TARGET_HALVES: u64 = 4;
+/// The time that a request may take on a shared device, in quarters of its time on the idle one.
+const TARGET_QUARTERS: u64 = 8;
 /// The same for a device that a resync fills.
-const RESYNC_TARGET_HALVES: u64 = 3;
+const RESYNC_TARGET_QUARTERS: u64 = 5;
 /// The shortest time that counts as that of the idle device. A client's request spends as long in the network and the hosts.
 const MIN_IDLE_TIME: Duration = Duration::from_micros(150);
 
@@ -73,7 +72,9 @@ pub(super) struct Sharing {
     /// The bytes of the pieces in flight, and the part of them that serves resyncs.
     piece_bytes: u64,
     resync_bytes: u64,
-    batch: Option<Load>,
+    /// The journal's batch in flight, and whether [`BatchFloor`] learns from it.
+    batch: Option<(Load, bool)>,
+    batch_floor: BatchFloor,
     window: Window,
     resync_window: Window,
     /// The times of a small read and of a small journal batch on the idle device.
@@ -177,7 +178,8 @@ impl Sharing {
     /// Returns the bytes of appends that the next journal batch should take from a shared disk.
     pub fn batch_bytes(&self) -> u64 {
         let free = self.window.0.saturating_sub(self.piece_bytes);
-        free.max(self.window.0 / 2).max(MIN_BATCH_BYTES)
+        let usual = free.max(self.window.0 / 2).max(self.batch_floor.bytes());
+        usual.max(self.batch_floor.probe_bytes().unwrap_or(0))
     }
 
     /// Takes a piece. Returns it if it need not wait for its turn. Otherwise [`Self::release`] returns it later.
@@ -218,12 +220,14 @@ impl Sharing {
 
     /// Returns true if another piece of a client or of writeback fits. Neither the journal nor resyncs can take all room.
     fn has_room(&self) -> bool {
-        let has_guaranteed_room = self.piece_bytes - self.resync_bytes < self.window.0 / 4;
-        !self.is_shared() || has_guaranteed_room || self.load(0).bytes < self.window.0
+        // Writeback must keep pace with the batches, however large they have to be.
+        let window = self.window.0.max(self.batch_floor.bytes());
+        let has_guaranteed_room = self.piece_bytes - self.resync_bytes < window / 4;
+        !self.is_shared() || has_guaranteed_room || self.load(0).bytes < window
     }
 
     fn load(&self, own_bytes: u64) -> Load {
-        let batch_bytes = self.batch.map_or(0, |batch| batch.own_bytes);
+        let batch_bytes = self.batch.map_or(0, |(batch, _)| batch.own_bytes);
         Load { at: self.now, own_bytes, bytes: own_bytes + self.piece_bytes + batch_bytes }
     }
 
@@ -250,7 +254,7 @@ impl Sharing {
         }
         if flow == Flow::Resync {
             self.resync_bytes -= load.own_bytes;
-            return self.resync_window.note(load, took, self.target(RESYNC_TARGET_HALVES));
+            return self.resync_window.note(load, took, self.target(RESYNC_TARGET_QUARTERS));
         }
 
         let is_last = |_: &Flow, pending: &mut usize| {
@@ -260,32 +264,36 @@ impl Sharing {
         self.pending.extract_if(flow..=flow, is_last).for_each(drop);
         // A write of writeback ends in the device's cache. Its cost shows in the time of the next batch.
         if is_read {
-            self.window.note(load, took, self.target(TARGET_HALVES));
+            self.window.note(load, took, self.target(TARGET_QUARTERS));
         }
     }
 
     /// Notes that the journal submits a batch. `bytes` includes the data that bypasses the ring.
-    pub fn batch_began(&mut self, bytes: u64) {
-        self.batch = Some(self.load(bytes));
+    pub fn batch_began(&mut self, bytes: u64, tests_floor: bool) {
+        self.batch = Some((self.load(bytes), tests_floor));
     }
 
     /// Notes that the journal's batch is durable.
     pub fn batch_ended(&mut self) {
-        let Some(load) = self.batch.take() else { return };
+        let Some((load, tests_floor)) = self.batch.take() else { return };
         let took = self.now.since(load.at);
         self.batches_until = self.now + IDLE_AFTER;
 
         if load.was_idle() {
             self.idle_batch.note(took);
         }
-        self.window.note(load, took, self.target(TARGET_HALVES));
+        // A small batch says nothing. It leaves appends waiting too, if a large one did not fit behind its own.
+        if tests_floor && load.own_bytes >= self.batch_floor.bytes() * 3 / 4 {
+            self.batch_floor.note_full_batch(load.own_bytes, load.bytes, took);
+        }
+        self.window.note(load, took, self.target(TARGET_QUARTERS));
     }
 
     /// Returns a multiple of the idle device's time. Reads wait for the journal's flushes too, so those count while they occur.
-    fn target(&self, halves: u64) -> Duration {
+    fn target(&self, quarters: u64) -> Duration {
         let batch = if self.now < self.batches_until { self.idle_batch.0 } else { Duration::ZERO };
         let idle = self.idle_read.0.max(batch).max(MIN_IDLE_TIME);
-        Duration(idle.0 * halves / 2)
+        Duration(idle.0 * quarters / 4)
     }
 }
 

@@ -32,9 +32,12 @@ impl Disk {
         self.job_step(id, out);
     }
 
-    /// Returns the leading records of `entries`, about as many as fit into a journal batch.
+    /// Returns the leading records of `entries`, about as many as fit into a journal batch. The batches of a shared disk
+    /// are small, unless requests wait for the room that the copy frees.
     pub(crate) fn copy_portion<'a>(&self, entries: impl Iterator<Item = &'a LogEntry>) -> Vec<Record> {
-        portion(entries, self.journal.max_batch() as usize)
+        let is_urgent = self.writeback_is_behind() || self.space.is_wanted();
+        let limit = self.device.batch_limit().filter(|_| !is_urgent).unwrap_or(u64::MAX);
+        portion(entries, limit.min(self.journal.max_batch()) as usize)
     }
 
     /// Starts writing records again at the head of the journal, after reading the data that is no longer in memory.

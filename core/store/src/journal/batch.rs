@@ -189,7 +189,9 @@ impl Disk {
         // A batch that takes more room than its entries were charged must not reach the disk.
         self.check_reserve();
 
-        self.device.batch_began(len + builder.direct_bytes);
+        // A batch inside the ring costs what the window already allows for. Data outside it adds seeks and a flush.
+        let tests_floor = builder.direct_bytes > 0 && self.journal.waiting.awaits_batch();
+        self.device.batch_began(len + builder.direct_bytes, tests_floor);
         let mut data = builder.data;
         data.insert(0, header);
         // If all data is inside the batch, use a single durable write. Otherwise, use ordinary writes for the

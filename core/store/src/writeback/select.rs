@@ -33,6 +33,11 @@ impl Disk {
         }
     }
 
+    /// Returns true if writeback has not kept pace, so that its rate matters more than the clients' latency.
+    pub(crate) fn writeback_is_behind(&self) -> bool {
+        self.dirty_bytes > self.config.dirty_limit_bytes as u64 || self.journal.is_short()
+    }
+
     /// Returns true if the next round must select from all dirty extents.
     fn wants_full_round(&self) -> bool {
         let Writeback { checkpoint, dirty, is_due, lost_pages, streamed_bytes, .. } = &self.writeback;
@@ -150,8 +155,8 @@ impl Disk {
         let in_turn = in_turn.filter(|(key, extent)| !patient || !waits(key, extent));
 
         // Large rounds need fewer flushes, so a disk that falls behind catches up with them.
-        let is_behind = self.dirty_bytes > self.config.dirty_limit_bytes as u64 || self.journal.is_short();
-        let divisor = if patient && waited.is_empty() && !is_behind { UNHURRIED_DIVISOR } else { 1 };
+        let divisor =
+            if patient && waited.is_empty() && !self.writeback_is_behind() { UNHURRIED_DIVISOR } else { 1 };
         let most_blocks = ROUND_BLOCKS / divisor;
 
         for (key, extent) in waited.into_iter().chain(in_turn) {

@@ -104,6 +104,36 @@ fn volumes_with_different_depths_and_sizes_write_the_same_number_of_bytes() {
     assert!((18..=24).contains(&done), "{done} writes of 64 KiB beside 80 of 16 KiB");
 }
 
+/// A stream bypasses the journal, and its records pin their blocks. Before one is overwritten, its record is copied into the journal.
+#[test]
+fn a_write_into_a_recent_stream_causes_no_large_batch_on_a_shared_disk() {
+    let config =
+        StoreConfig { journal_bytes: Some(32 * MIB), log_retain_bytes: 16 * MIB, ..StoreConfig::default() };
+    let mut rig = Rig::format(96 * MIB, config, 1);
+    [1, 2].map(volume).into_iter().for_each(|key| rig.call(|store, _, out| store.create_replica(key, out)));
+    let put = |rig: &mut Rig, lsn: u64, block: u32, count: u32| {
+        let number = rig.order(volume(1), append(vec![write(1, lsn, block, count)]));
+        bytes_until(rig, number);
+        rig.order(volume(1), StoreOrder::Commit { lsn: Lsn(lsn) });
+    };
+    (1..=32).for_each(|lsn| put(&mut rig, lsn, 32 * (lsn as u32 - 1), 32));
+    rig.now += Duration::from_millis(1100);
+    rig.call(|store, now, out| store.timer(now, out));
+    while step(&mut rig) {}
+
+    rig.order(volume(2), read(0, 1));
+    put(&mut rig, 33, 5, 1);
+    rig.now += Duration::from_millis(1100);
+    rig.call(|store, now, out| store.timer(now, out));
+    let mut most = 0;
+    while step(&mut rig) {
+        most = bytes_in_flight(&rig).max(most);
+    }
+
+    assert_eq!(rig.store.usage().dirty_bytes, 0);
+    assert!((128 * KIB..256 * KIB).contains(&most), "{most} bytes were in flight");
+}
+
 /// A learner installs a resync image of 100 blocks (400 KiB), and then reads them for a digest. The bytes in flight must
 /// stay below 128 KiB if a client has just written, and only then.
 #[test]

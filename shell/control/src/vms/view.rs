@@ -54,8 +54,8 @@ pub fn vm(
             outlives_vm: holdfast_director::outlook::is_kept(vm, disk),
             iops_limit: Some(disk.limits.iops).filter(|limit| *limit > 0),
             bandwidth_limit: Some(disk.limits.bandwidth).filter(|limit| *limit > 0),
-            pending_limits: !disk.detaching
-                && process.is_some_and(|process| process.plugged.lacks_limits(disk.slot, disk.limits)),
+            pending_limits: process
+                .is_some_and(|process| process.plugged.lacks_limits(disk.slot, disk.limits)),
         }
     };
 

@@ -318,8 +318,13 @@ impl Context {
         })?;
 
         let map = self.newest_map().await;
-        let vm = self.find_vm(&map, name)?.id;
+        let found = self.find_vm(&map, name)?;
+        let vm = found.id;
         let id = map.volume_named(volume).ok_or_else(|| ApiError::not_found(ObjectType::Volume, volume))?.id;
+        if let Some(disk) = found.spec.disks.iter().find(|disk| disk.volume == id) {
+            check_bus_takes_limits(disk, found.run.is_some(), &request)?;
+        }
+
         let disk = VmDiskChange { volume: id, bus, boot_first, iops_limit, bandwidth_limit };
         let change = VmChange { disk: Some(disk.into()), ..VmChange::default() };
         self.propose(Command::Vm(VmCommand::Change { vm, change: change.into() })).await?;
@@ -662,6 +667,26 @@ fn command_to_keep(map: &ClusterMap, vm: &holdfast_cluster::Vm, device: VmDevice
         }
         VmDevice::EjectedCdrom(_) => None,
     }
+}
+
+/// Refuses a request that gives a disk a limit or a bus, if it then has a limit on a bus that takes none.
+fn check_bus_takes_limits(
+    disk: &holdfast_cluster::VmDisk,
+    runs: bool,
+    request: &ChangeVmDisk,
+) -> Result<(), ApiError> {
+    let iops = request.iops_limit.unwrap_or(disk.limits.iops);
+    let bandwidth = request.bandwidth_limit.unwrap_or(disk.limits.bandwidth);
+    let sets_limit = request.iops_limit.max(request.bandwidth_limit) > Some(0);
+    let is_concerned = sets_limit || request.bus.is_some() && iops.max(bandwidth) > 0;
+
+    let next = request.bus.or(disk.pending_bus).unwrap_or(disk.bus);
+    let mut buses = [next].into_iter().chain((runs && sets_limit).then_some(disk.bus));
+    let Some(bus) = buses.find(|bus| is_concerned && !bus.takes_limits()) else { return Ok(()) };
+    let message =
+        format!("a disk on the bus {} cannot have limits, because they could freeze its guest", bus.name());
+    Err(ApiError::new(ErrorKind::Invalid, message)
+        .hint("only disks on virtio or virtio-scsi can; a limit of 0 removes it"))
 }
 
 /// Refuses a limit that is neither 0 nor `valid`. `show` words a limit with its unit.
