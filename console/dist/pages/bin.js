@@ -3,7 +3,7 @@ import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-ru
 import { freedNote, holderText, noun, pathOf } from "../actions/protection.js";
 import { ActionButtons } from "../shared/action.js";
 import { useAnswer, useList } from "../shared/answer.js";
-import { openDialog } from "../shared/dialog.js";
+import { openDialog, warn } from "../shared/dialog.js";
 import { bytes, minute, time } from "../shared/format.js";
 import { Age, Section, Text } from "../shared/parts.js";
 import { mayOnTags } from "../shared/rights.js";
@@ -24,7 +24,10 @@ const entryActions = [
             ],
             verb: "Restore",
             request: (values) => ["POST", `/bin/${id}/restore`, values],
-            done: (restored) => _jsxs(_Fragment, { children: [_jsx("a", { href: pathOf(restored), children: restored.name }), " is restored"] }),
+            done: (restored) => {
+                warn(restored.warnings);
+                return _jsxs(_Fragment, { children: [_jsx("a", { href: pathOf(restored), children: restored.name }), " is restored"] });
+            },
         }),
     },
     {

@@ -2,7 +2,7 @@
 import { freedNote, holderText, noun, pathOf } from "../actions/protection.js";
 import { type Action, ActionButtons } from "../shared/action.js";
 import { useAnswer, useList } from "../shared/answer.js";
-import { openDialog } from "../shared/dialog.js";
+import { openDialog, warn } from "../shared/dialog.js";
 import { bytes, minute, time } from "../shared/format.js";
 import { Age, Section, Text } from "../shared/parts.js";
 import { mayOnTags } from "../shared/rights.js";
@@ -28,7 +28,10 @@ const entryActions: Action<BinEntry>[] = [
         ],
         verb: "Restore",
         request: (values) => ["POST", `/bin/${id}/restore`, values],
-        done: (restored: BinEntry) => <><a href={pathOf(restored)}>{restored.name}</a> is restored</>,
+        done: (restored: BinEntry) => {
+          warn(restored.warnings);
+          return <><a href={pathOf(restored)}>{restored.name}</a> is restored</>;
+        },
       }),
   },
   {

@@ -79,6 +79,9 @@ fn volumes_in_use_are_neither_attached_nor_deleted_and_an_attached_volume_outliv
     assert!(said.contains("Volumes deleted: web. Volumes kept: demo."), "{said}");
     let mut kept = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     kept.write(0, &[7; 4096]).expect("any client may write again");
+
+    let warning = cluster.json(1, &["bin", "restore", "web"])["warnings"][0].to_string();
+    assert!(warning.contains("run `holdfast vm disk add web --volume demo`"), "{warning}");
 }
 
 /// The guest of `web` reads as fast as it can. The VM `idle` has no process.

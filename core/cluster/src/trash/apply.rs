@@ -2,17 +2,18 @@
 
 use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::{
-    BinEntry, ClusterMap, CommandError, DesiredState, MAX_VMS, ObjectType, SingleResult, Subject,
+    BinEntry, ClusterMap, CommandError, DesiredState, Format, MAX_VMS, ObjectType, SingleResult, Subject,
     UnixSeconds, Vm, networks, snapshots, vms, volumes,
 };
 use alloc::{string::ToString, vec, vec::Vec};
-use holdfast_types::Growing;
+use holdfast_types::{Growing, VolumeId};
 
 /// Moves a volume, or a VM with its own volumes, to the recycle bin.
 pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> Outcome {
     snapshots::check_exists(map, subject)?;
     let name = map.name_of(subject).unwrap_or_default().to_string();
 
+    let mut attached = Vec::new();
     let (volumes, vm) = match subject {
         Subject::Volume(id) => {
             volumes::check_unattached(map, id)?;
@@ -26,6 +27,9 @@ pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
             }
 
             let volumes = vm.spec.own_volumes().collect();
+            if map.format >= Format::V0_2 {
+                attached = attached_volumes(vm);
+            }
             map.remember_backup_plans(id);
             (volumes, map.vms.remove(&id).map(|vm| without_attached_volumes(map, vm)))
         }
@@ -39,14 +43,17 @@ pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
 
     map.forget_schedules(subject);
     volumes.iter().for_each(|volume| volumes::hide(map, *volume));
-    let entry = BinEntry { name, deleted: now, volumes, vm, uptime: map.uptime, backups };
+    let entry = BinEntry { name, deleted: now, volumes, vm, uptime: map.uptime, backups, attached };
     map.bin.insert(map.version + 1, entry.into());
     Ok((SingleResult::Done, Changed::Yes))
 }
 
+fn attached_volumes(vm: &Vm) -> Vec<VolumeId> {
+    vm.spec.disks.iter().filter(|disk| disk.outlives_vm).map(|disk| disk.volume).collect()
+}
+
 fn without_attached_volumes(map: &ClusterMap, mut vm: Growing<Vm>) -> Growing<Vm> {
-    let attached = vm.spec.disks.iter().filter(|disk| disk.outlives_vm).map(|disk| disk.volume);
-    vm.make_mut().detached = map.detached_after(&vm, &Vec::from_iter(attached));
+    vm.make_mut().detached = map.detached_after(&vm, &attached_volumes(&vm));
     vm.make_mut().wanted = DesiredState::Stopped;
     vm.make_mut().home = None;
     vm.make_mut().spec.make_mut().disks.retain(|disk| !disk.outlives_vm);

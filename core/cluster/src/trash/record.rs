@@ -21,6 +21,8 @@ pub struct BinEntry {
     pub uptime: Uptime,
     /// The entries of [`ClusterMap::backups`] that are put back when the object is restored.
     pub backups: Vec<((Subject, String), Growing<BackupState>)>,
+    /// The volumes that the VM had besides its own. A restore does not attach them again. Since format 55.
+    pub attached: Vec<VolumeId>,
 }
 
 impl BinEntry {

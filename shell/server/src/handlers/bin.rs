@@ -137,8 +137,22 @@ impl Context {
         self.audit(SnapshotAction::RestoredFromBin { object: entry.subject_type.named(&name) });
 
         let needs_seed = vm.is_some() && request.new_identity && !self.caller().dry_run;
-        let warning = if needs_seed { self.renew_seed(&name).await } else { None };
-        Ok(BinEntry { name, warnings: warning.into_iter().collect(), ..entry })
+        let mut warnings = Vec::from_iter(if needs_seed { self.renew_seed(&name).await } else { None });
+        let attached = map.bin.get(&entry.id).into_iter().flat_map(|entry| &entry.attached);
+        warnings.extend(attached.map(|volume| self.missing_disk_warning(&map, &name, *volume)));
+        Ok(BinEntry { name, warnings, ..entry })
+    }
+
+    /// Says that a restored VM lacks a volume that was attached to it. Names the volume only if the caller may see it.
+    fn missing_disk_warning(&self, map: &ClusterMap, vm: &str, volume: VolumeId) -> String {
+        let found = map.volumes.get(&volume).filter(|it| !it.is_hidden());
+        match found.filter(|_| self.visible(map).has(Subject::Volume(volume))).map(|it| &it.name) {
+            Some(name) => format!(
+                "{vm} returns without the volume {name}, which was only attached to it. To attach it again, run \
+                 `holdfast vm disk add {vm} --volume {name}`."
+            ),
+            None => format!("{vm} returns without a volume that was only attached to it."),
+        }
     }
 
     async fn delete_from_bin(self, entry: String) -> Result<Deleted, ApiError> {
