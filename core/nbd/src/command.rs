@@ -132,7 +132,9 @@ impl Transmission {
         let request = match header.kind {
             request::READ => BlockRequest::Read { offset, len },
             request::WRITE => BlockRequest::Write { offset, data },
-            request::TRIM | request::WRITE_ZEROES => BlockRequest::Zero { offset, len: u64::from(len) },
+            request::TRIM | request::WRITE_ZEROES => {
+                BlockRequest::Zero { offset, len: u64::from(len), is_discard: header.kind == request::TRIM }
+            }
             request::BLOCK_STATUS => BlockRequest::Status { offset, len: u64::from(len) },
             _ => BlockRequest::Flush,
         };

@@ -420,9 +420,12 @@ fn flush_trim_zeroes_and_cache_map_to_their_block_requests() {
     let mut client = Client::on_demo(true);
     for (bytes, want) in [
         (command(0, 3, 1, 0, 0), BlockRequest::Flush),
-        (command(1, 4, 1, 4096, 1 << 20), BlockRequest::Zero { offset: 4096, len: 1 << 20 }),
-        (command(2, 6, 1, 512, 512), BlockRequest::Zero { offset: 512, len: 512 }),
-        (command(0, 6, 1, 0, 1 << 30), BlockRequest::Zero { offset: 0, len: 1 << 30 }),
+        (
+            command(1, 4, 1, 4096, 1 << 20),
+            BlockRequest::Zero { offset: 4096, len: 1 << 20, is_discard: true },
+        ),
+        (command(2, 6, 1, 512, 512), BlockRequest::Zero { offset: 512, len: 512, is_discard: false }),
+        (command(0, 6, 1, 0, 1 << 30), BlockRequest::Zero { offset: 0, len: 1 << 30, is_discard: false }),
     ] {
         assert_eq!(client.send(&bytes), b"");
         let (tag, request) = client.only_submitted();

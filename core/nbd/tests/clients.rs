@@ -38,7 +38,7 @@ impl Memory {
                 self.allocated[start / BLOCK..(start + data.len()).div_ceil(BLOCK)].fill(true);
                 Ok(BlockReply::Done)
             }
-            BlockRequest::Zero { offset, len } => {
+            BlockRequest::Zero { offset, len, .. } => {
                 let start = offset as usize;
                 let end = (offset + len) as usize;
                 self.bytes[start..end].fill(0);

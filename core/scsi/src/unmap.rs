@@ -96,7 +96,8 @@ impl Unmap {
         match self.ranges.pop_front() {
             None => Step::good(),
             Some(range) => {
-                let request = BlockRequest::Zero { offset: range.offset(), len: range.bytes() };
+                let request =
+                    BlockRequest::Zero { offset: range.offset(), len: range.bytes(), is_discard: true };
                 Step::Submit { request, task: RunningTask::Unmap(self) }
             }
         }

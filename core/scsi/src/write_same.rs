@@ -51,7 +51,7 @@ pub(crate) fn write_same(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
 }
 
 fn zero(extent: Extent) -> Step {
-    let request = BlockRequest::Zero { offset: extent.offset(), len: extent.bytes() };
+    let request = BlockRequest::Zero { offset: extent.offset(), len: extent.bytes(), is_discard: false };
     Step::Submit { request, task: RunningTask::Last }
 }
 

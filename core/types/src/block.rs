@@ -23,6 +23,8 @@ pub enum BlockRequest {
     Zero {
         offset: u64,
         len: u64,
+        /// True if the client only wants to free the range. The effect is the same, but QEMU's limits exempt discards.
+        is_discard: bool,
     },
     /// Writes `data` if the current content equals `compare`. The range must be within a single block.
     CompareAndWrite {

@@ -414,7 +414,7 @@ fn check_request(request: &BlockRequest, size: u64) {
         BlockRequest::Flush => return,
         BlockRequest::Read { offset, len } => (*offset, u64::from(*len)),
         BlockRequest::Write { offset, data } => (*offset, data.iter().map(|d| d.len() as u64).sum()),
-        BlockRequest::Zero { offset, len } | BlockRequest::Status { offset, len } => (*offset, *len),
+        BlockRequest::Zero { offset, len, .. } | BlockRequest::Status { offset, len } => (*offset, *len),
         BlockRequest::CompareAndWrite { offset, compare, data } => {
             assert_eq!(compare.len(), data.len());
             assert!(*offset as usize % BLOCK_BYTES + data.len() <= BLOCK_BYTES, "it spans two blocks");

@@ -57,7 +57,7 @@ pub fn split(request: BlockRequest, volume_size: u64, had_snapshots: bool) -> Re
                 })
                 .collect()
         }
-        BlockRequest::Zero { offset, len } => {
+        BlockRequest::Zero { offset, len, .. } => {
             spans(offset, len, if had_snapshots { DISCARD_PART_BYTES } else { SEGMENT_BYTES })
                 .map(|(segment, offset, len)| Piece { segment, op: SegmentOp::Zero { offset, len } })
                 .collect()
@@ -82,7 +82,7 @@ fn extent_of(request: &BlockRequest) -> (u64, u64) {
     match request {
         BlockRequest::Read { offset, len } => (*offset, u64::from(*len)),
         BlockRequest::Write { offset, data } => (*offset, data.iter().map(|d| d.len() as u64).sum()),
-        BlockRequest::Zero { offset, len } | BlockRequest::Status { offset, len } => (*offset, *len),
+        BlockRequest::Zero { offset, len, .. } | BlockRequest::Status { offset, len } => (*offset, *len),
         BlockRequest::CompareAndWrite { offset, data, .. } => (*offset, data.len() as u64),
         BlockRequest::Flush => (0, 0),
     }
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_discard_is_cut_small_only_if_snapshots_may_need_its_blocks() {
-        let discard = || BlockRequest::Zero { offset: 0, len: SEGMENT_BYTES };
+        let discard = || BlockRequest::Zero { offset: 0, len: SEGMENT_BYTES, is_discard: true };
         let parts =
             |had_snapshots| super::split(discard(), SEGMENT_BYTES, had_snapshots).unwrap().len() as u64;
         assert_eq!((parts(false), parts(true)), (1, SEGMENT_BYTES / DISCARD_PART_BYTES));
@@ -233,7 +233,7 @@ mod tests {
         let size = 1 << 20;
         assert_eq!(split(BlockRequest::Read { offset: size, len: 512 }, size), Err(BlockError::OutOfRange));
         assert_eq!(
-            split(BlockRequest::Zero { offset: 0, len: size + 512 }, size),
+            split(BlockRequest::Zero { offset: 0, len: size + 512, is_discard: false }, size),
             Err(BlockError::OutOfRange)
         );
         assert_eq!(

@@ -20,26 +20,34 @@ pub struct VolumeTraffic {
     pub reads: Traffic,
     /// All requests that modify the volume.
     pub writes: Traffic,
+    /// The number of `writes` that were discards.
+    pub discards: u64,
+    /// The lengths of the other requests to zero a range. `writes` has no bytes for them, because they transfer no data.
+    pub zeroed_bytes: u64,
 }
 
 /// The amount that a request adds to the counters when it succeeds.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Io {
     pub(super) is_read: bool,
     bytes: u64,
+    is_discard: bool,
+    zeroed_bytes: u64,
 }
 
 impl Io {
     pub(super) fn from_request(request: &BlockRequest) -> Option<Self> {
-        let (is_read, bytes) = match request {
-            BlockRequest::Read { len, .. } => (true, u64::from(*len)),
-            BlockRequest::Write { data, .. } => (false, data.iter().map(|piece| piece.len() as u64).sum()),
-            BlockRequest::CompareAndWrite { data, .. } => (false, data.len() as u64),
-            // Zeroing a range transfers no data.
-            BlockRequest::Zero { .. } => (false, 0),
+        let write = |bytes| Self { bytes, ..Self::default() };
+        Some(match request {
+            BlockRequest::Read { len, .. } => {
+                Self { is_read: true, bytes: u64::from(*len), ..Self::default() }
+            }
+            BlockRequest::Write { data, .. } => write(data.iter().map(|piece| piece.len() as u64).sum()),
+            BlockRequest::CompareAndWrite { data, .. } => write(data.len() as u64),
+            BlockRequest::Zero { is_discard: true, .. } => Self { is_discard: true, ..Self::default() },
+            BlockRequest::Zero { len, .. } => Self { zeroed_bytes: *len, ..Self::default() },
             BlockRequest::Flush | BlockRequest::Status { .. } => return None,
-        };
-        Some(Self { is_read, bytes })
+        })
     }
 
     pub(super) fn count(
@@ -49,6 +57,9 @@ impl Io {
         totals: &mut BTreeMap<VolumeId, VolumeTraffic>,
     ) {
         let total = totals.entry(volume).or_default();
+        total.discards += u64::from(self.is_discard);
+        total.zeroed_bytes += self.zeroed_bytes;
+
         let traffic = if self.is_read { &mut total.reads } else { &mut total.writes };
         traffic.requests += 1;
         traffic.bytes += self.bytes;

@@ -67,7 +67,7 @@ impl Memory {
                 self.put(offset, &data.concat())?;
                 Ok(BlockReply::Done)
             }
-            BlockRequest::Zero { offset, len } => {
+            BlockRequest::Zero { offset, len, .. } => {
                 let range = self.range(offset, len)?;
                 self.bytes[range.clone()].fill(0);
 

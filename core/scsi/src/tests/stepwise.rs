@@ -11,7 +11,7 @@ pub(super) fn checked_answer(request: &BlockRequest) -> BlockResult {
     let (offset, bytes) = match request {
         BlockRequest::Read { offset, len } => (*offset, u64::from(*len)),
         BlockRequest::Write { offset, data } => (*offset, data.iter().map(|p| p.len() as u64).sum()),
-        BlockRequest::Zero { offset, len } | BlockRequest::Status { offset, len } => (*offset, *len),
+        BlockRequest::Zero { offset, len, .. } | BlockRequest::Status { offset, len } => (*offset, *len),
         BlockRequest::CompareAndWrite { offset, data, .. } => (*offset, data.len() as u64),
         BlockRequest::Flush => (0, 0),
     };
@@ -76,7 +76,10 @@ fn a_short_write_stores_whole_blocks_and_rejects_a_partial_one() {
 #[test]
 fn write_same_zeroes_a_range_or_writes_its_pattern_in_steps() {
     let same = cdb(16, &[(0, &[0x93, 0x08]), (9, &[1]), (11, &[0, 0x10, 0x01])]);
-    assert_eq!(run(&same, &[0; 512], checked_answer).0, ["Zero { offset: 512, len: 2097664 }"]);
+    assert_eq!(
+        run(&same, &[0; 512], checked_answer).0,
+        ["Zero { offset: 512, len: 2097664, is_discard: false }"]
+    );
     let mut pattern = vec![0; 512];
     pattern[511] = 1;
     let mut content = Vec::new();
@@ -132,9 +135,18 @@ fn unmap_checks_every_range_before_any_takes_effect() {
     let range = |lba: u64, blocks: u32| [&lba.to_be_bytes()[..], &blocks.to_be_bytes(), &[0; 4]].concat();
     let list = |named: u8, ranges: &[Vec<u8>]| [&[0, 0, 0, named, 0, 0, 0, 0], &ranges.concat()[..]].concat();
     let (requests, _) = run(&unmap(40), &list(32, &[range(8, 16), range(64, 8)]), checked_answer);
-    assert_eq!(requests, ["Zero { offset: 4096, len: 8192 }", "Zero { offset: 32768, len: 4096 }"]);
+    assert_eq!(
+        requests,
+        [
+            "Zero { offset: 4096, len: 8192, is_discard: true }",
+            "Zero { offset: 32768, len: 4096, is_discard: true }"
+        ]
+    );
     let side_by_side = list(48, &[range(8, 1), range(9, 0), range(9, 15)]);
-    assert_eq!(run(&unmap(56), &side_by_side, checked_answer).0, ["Zero { offset: 4096, len: 8192 }"]);
+    assert_eq!(
+        run(&unmap(56), &side_by_side, checked_answer).0,
+        ["Zero { offset: 4096, len: 8192, is_discard: true }"]
+    );
     let (requests, response) = run(&unmap(40), &list(32, &[range(8, 16), range(131_072, 1)]), checked_answer);
     assert_eq!((requests.len(), describe_response(&response)), (0, "IllegalRequest 21/00".into()));
     let (_, response) = run(&unmap(24), &list(32, &[range(8, 16)]), checked_answer);

@@ -45,6 +45,10 @@ pub struct HostLoad {
 struct VolumeLoad {
     requests: f64,
     bytes: f64,
+    /// The part of `requests` that QEMU does not limit.
+    discards: f64,
+    /// The bytes of the last [`Zeroing`], spread over the time since then.
+    zeroed_bytes: f64,
     /// The sum of the requests' times, in microseconds.
     time_us: f64,
     /// The wait of the oldest request so far, if it is stalled.
@@ -59,7 +63,10 @@ impl HostLoad {
         let mut at_limit = false;
         for disk in &vm.spec.disks {
             let load = volumes.get(&disk.volume.0).copied().unwrap_or_default();
-            at_limit |= disk.limits.are_reached_by(load.requests as u64, load.bytes as u64);
+            let limited_requests = load.requests - load.discards;
+            let limited_bytes = load.bytes + load.zeroed_bytes;
+            at_limit |= disk.limits.are_reached_by(limited_requests as u64, limited_bytes as u64);
+
             total.requests += load.requests;
             total.bytes += load.bytes;
             total.time_us += load.time_us;
@@ -95,12 +102,23 @@ struct Reading {
 struct VolumeReading {
     traffic: VolumeTraffic,
     stall_us: Option<u64>,
+    last_zeroing: Option<Zeroing>,
+}
+
+/// The ranges that a client zeroed between two readings. QEMU passes such a request at once, and then holds the disk's
+/// other requests back for as long as writing the range would have taken. The disk looks idle meanwhile.
+#[derive(Clone, Copy)]
+struct Zeroing {
+    bytes: u64,
+    /// The time of the earlier reading.
+    since: Instant,
 }
 
 async fn read_volumes(shared: &Shared) -> Option<BTreeMap<VolumeId, VolumeReading>> {
     let traffic = shared.data.status().await?.traffic.into_iter();
-    let mut volumes =
-        BTreeMap::from_iter(traffic.map(|(id, traffic)| (id, VolumeReading { traffic, stall_us: None })));
+    let mut volumes = BTreeMap::from_iter(
+        traffic.map(|(id, traffic)| (id, VolumeReading { traffic, ..Default::default() })),
+    );
 
     let now = holdfast_data::boot_time();
     for (id, began) in shared.data.oldest_requests().await {
@@ -130,6 +148,17 @@ impl Reading {
         Self { at, host: HostReading::take(), processes: processes.collect(), volumes }
     }
 
+    /// Notes the zeroing since the previous reading, or keeps the one before that.
+    fn note_zeroing_since(&mut self, before: &Self) {
+        let Some(earlier) = &before.volumes else { return };
+        for (id, now) in self.volumes.iter_mut().flatten() {
+            let VolumeReading { traffic, last_zeroing, .. } = earlier.get(id).copied().unwrap_or_default();
+            let bytes = now.traffic.zeroed_bytes.saturating_sub(traffic.zeroed_bytes);
+            now.last_zeroing =
+                if bytes > 0 { Some(Zeroing { bytes, since: before.at }) } else { last_zeroing };
+        }
+    }
+
     fn host_since(&self, before: &Self) -> Option<Load> {
         let host = self.host?;
         Some(Load { cpu_percent: host.cpu_percent_since(&before.host?)?, memory_used: host.memory_used })
@@ -155,18 +184,21 @@ impl Reading {
                 let sum = |traffic: &VolumeTraffic| counter(&traffic.reads) + counter(&traffic.writes);
                 sum(&now.traffic).saturating_sub(sum(&before.traffic)) as f64 / seconds
             };
-            let time_us = rate(|it| it.time.as_micros());
-            (
-                id.0,
-                VolumeLoad {
-                    requests: rate(|it| it.requests),
-                    bytes: rate(|it| it.bytes),
-                    time_us,
-                    stall_us: now.stall_us,
-                },
-            )
+            let spread = |it: Zeroing| it.bytes as f64 / self.at.duration_since(it.since).as_secs_f64();
+            let load = VolumeLoad {
+                requests: rate(|it| it.requests),
+                bytes: rate(|it| it.bytes),
+                discards: now.traffic.discards.saturating_sub(before.traffic.discards) as f64 / seconds,
+                zeroed_bytes: now.last_zeroing.map_or(0.0, spread),
+                time_us: rate(|it| it.time.as_micros()),
+                stall_us: now.stall_us,
+            };
+            (id.0, load)
         });
-        Some(loads.filter(|(_, load)| load.requests > 0.0 || load.stall_us.is_some()).collect())
+
+        let is_used =
+            |load: &VolumeLoad| load.requests > 0.0 || load.zeroed_bytes > 0.0 || load.stall_us.is_some();
+        Some(loads.filter(|(_, load)| is_used(load)).collect())
     }
 }
 
@@ -186,7 +218,10 @@ impl LoadMeter {
         }
     }
 
-    fn push(&self, reading: Reading) {
+    fn push(&self, mut reading: Reading) {
+        if let [_, Some(before)] = &*self.0.borrow() {
+            reading.note_zeroing_since(before);
+        }
         self.0.send_modify(|[older, newer]| *older = newer.replace(reading));
     }
 
@@ -235,7 +270,8 @@ mod tests {
             let traffic = |requests: u64, micros: u64| {
                 let time = holdfast_types::Duration::from_micros(requests * seconds * micros);
                 let reads = Traffic { requests: requests * seconds, bytes: requests * seconds * 4096, time };
-                VolumeReading { traffic: VolumeTraffic { reads, writes: reads }, stall_us }
+                let traffic = VolumeTraffic { reads, writes: reads, ..Default::default() };
+                VolumeReading { traffic, stall_us, last_zeroing: None }
             };
             let volumes = [(1, traffic(50, 100)), (2, traffic(150, 500)), (3, traffic(999, 999))];
             meter.push(Reading {
@@ -268,5 +304,39 @@ mod tests {
             Some(DiskLoad { latency_us: Some(9_000_000), ..expected }),
             "a stall is not hidden"
         );
+    }
+
+    #[test]
+    fn zeroing_counts_towards_a_limit_until_it_is_paid_off_and_discards_never_do() {
+        let mut vm = Vm::default();
+        let limits = holdfast_settings::DiskLimits { iops: 100, bandwidth: 10 << 20 };
+        let disk = holdfast_cluster::VmDisk { volume: VolumeId(1), limits, ..Default::default() };
+        vm.spec.make_mut().disks = [disk.into()].into();
+
+        let meter = LoadMeter::default();
+        let start = Instant::now();
+        // Each step has its second, the discards and the zeroed MiB so far, and whether the disk is at its limit.
+        let steps = [
+            (0, 0, 0, None),
+            (5, 9000, 0, Some(false)),
+            (10, 9000, 300, Some(true)),
+            (30, 9000, 300, Some(true)),
+            (45, 9000, 300, Some(false)),
+        ];
+        for (second, discards, zeroed_mib, expected) in steps {
+            let writes = Traffic { requests: discards, ..Default::default() };
+            let traffic =
+                VolumeTraffic { writes, discards, zeroed_bytes: zeroed_mib << 20, ..Default::default() };
+            let at = start + Duration::from_secs(second);
+            meter.push(Reading {
+                at,
+                host: None,
+                processes: [(7, ProcessReading { cpus: 1, cpu_ms: 0, memory_used: 0 })].into(),
+                volumes: Some([(VolumeId(1), VolumeReading { traffic, ..Default::default() })].into()),
+            });
+
+            let load = meter.current(at).disk_load(&vm, ProcessId(7));
+            assert_eq!(load.map(|load| load.at_limit), expected, "after {second} s");
+        }
     }
 }
