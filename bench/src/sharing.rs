@@ -7,6 +7,7 @@
 use crate::cluster::{Cluster, Disks};
 use crate::error::BenchError;
 use crate::load;
+use crate::sparse::SparseDisk;
 use crate::throttled::ThrottledDisk;
 use holdfast_tests::nbd::Client;
 use holdfast_types::BLOCK_BYTES;
@@ -36,6 +37,12 @@ pub struct Options {
     /// Speed of each disk, in MiB per second; 0 uses plain files on the real disk
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(0..=1000))]
     disk_speed: u64,
+    /// Time of each seek and flush, as on a hard disk; try 8 with --disk-speed 150 and --pause-ms 500
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=100))]
+    seek_ms: u64,
+    /// Time that the quiet volume waits after each read and write
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1000))]
+    pause_ms: u64,
     /// Duration of each measurement
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
@@ -44,20 +51,22 @@ pub struct Options {
     only: String,
 }
 
-/// A load of random requests on a busy volume.
+/// A load on a busy volume.
 #[derive(Clone, Copy)]
 struct Busy {
     name: &'static str,
-    is_write: bool,
+    /// fio's name for the pattern.
+    pattern: &'static str,
     kib: u32,
 }
 
-const LOADS: [Busy; 5] = [
-    Busy { name: "write-4k", is_write: true, kib: 4 },
-    Busy { name: "write-64k", is_write: true, kib: 64 },
-    Busy { name: "write-1m", is_write: true, kib: 1024 },
-    Busy { name: "read-4k", is_write: false, kib: 4 },
-    Busy { name: "read-1m", is_write: false, kib: 1024 },
+const LOADS: [Busy; 6] = [
+    Busy { name: "write-4k", pattern: "randwrite", kib: 4 },
+    Busy { name: "write-64k", pattern: "randwrite", kib: 64 },
+    Busy { name: "write-1m", pattern: "randwrite", kib: 1024 },
+    Busy { name: "stream-1m", pattern: "write", kib: 1024 },
+    Busy { name: "read-4k", pattern: "randread", kib: 4 },
+    Busy { name: "read-1m", pattern: "randread", kib: 1024 },
 ];
 
 /// The 99th percentiles of the quiet volume, in milliseconds.
@@ -70,6 +79,7 @@ struct Percentiles {
 /// A filled cluster. The daemons end before their disks are unmounted.
 struct Rig {
     cluster: Cluster,
+    _hard_disks: Vec<SparseDisk>,
     disks: Vec<ThrottledDisk>,
     options: Options,
 }
@@ -82,7 +92,17 @@ impl Rig {
         };
         let throttled = if options.disk_speed > 0 { HOSTS } else { 0 };
         let disks: Vec<_> = (0..throttled).map(mount).collect::<Result<_, _>>()?;
-        let paths = Vec::from_iter(disks.iter().map(|disk| disk.path.as_path()));
+        disks.iter().for_each(|disk| disk.state().seek = Duration::from_millis(options.seek_ms));
+
+        // Only a device can tell the daemon that it is a hard disk.
+        let seeking = disks.iter().filter(|_| options.seek_ms > 0);
+        let hard_disks: Vec<_> =
+            seeking.map(|disk| SparseDisk::attach(&disk.path, true)).collect::<Result<_, _>>()?;
+        let paths = match hard_disks.is_empty() {
+            true => Vec::from_iter(disks.iter().map(|disk| disk.path.as_path())),
+            false => Vec::from_iter(hard_disks.iter().map(|disk| Path::new(disk.device()))),
+        };
+
         let kind = if paths.is_empty() { Disks::File { mib: DISK_MIB } } else { Disks::Given(&paths) };
         let mut cluster = Cluster::start_empty(binary, folder, NETWORK, HOSTS, kind, None)?;
 
@@ -92,7 +112,7 @@ impl Rig {
             let job = format!("--size={VOLUME_MIB}M --rw=write --bs=1M --iodepth=4 --refill_buffers");
             load::nbd_together([url].into_iter(), true, &job)?;
         }
-        Ok(Self { cluster, disks, options: options.clone() })
+        Ok(Self { cluster, _hard_disks: hard_disks, disks, options: options.clone() })
     }
 
     /// Lets writeback finish at full speed, and throttles the disks again.
@@ -126,6 +146,7 @@ impl Rig {
             let sent = Instant::now();
             client.write(offset(2 * n + 1), &[2; BLOCK_BYTES]).map_err(BenchError::io(QUIET))?;
             writes.push(sent.elapsed());
+            thread::sleep(Duration::from_millis(self.options.pause_ms));
         }
         Ok(Percentiles { read: percentile_99(reads), write: percentile_99(writes) })
     }
@@ -140,8 +161,8 @@ impl Rig {
     }
 
     /// Loads a busy volume, and returns its MiB per second after the warm-up.
-    fn busy(&self, name: &str, Busy { is_write, kib, .. }: Busy, depth: u32) -> Result<f64, BenchError> {
-        let pattern = if is_write { "randwrite" } else { "randread" };
+    fn busy(&self, name: &str, Busy { pattern, kib, .. }: Busy, depth: u32) -> Result<f64, BenchError> {
+        let is_write = pattern.ends_with("write");
         let end = WARM_UP + self.time();
         let log = self.cluster.dir(1).with_file_name(name);
         let job = format!(

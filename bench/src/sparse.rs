@@ -34,12 +34,20 @@ impl SparseDisk {
 
     pub fn with_size(file: &Path, bytes: u64) -> Result<SparseDisk, BenchError> {
         resize(file, bytes)?;
+        SparseDisk::attach(file, false)
+    }
+
+    /// Attaches an existing file. The kernel then calls it a hard disk if `is_rotational` is set.
+    pub fn attach(file: &Path, is_rotational: bool) -> Result<SparseDisk, BenchError> {
         let device = run("losetup", &["--find", "--show", "--direct-io=on", &file.to_string_lossy()])
             .map_err(|source| BenchError::NoLoopDevice { source: Box::new(source) })?;
         let device = device.trim().to_owned();
         let opened = File::open(&device).map_err(BenchError::io(&device));
         // The kernel postpones the detach until the device is closed.
         run("losetup", &["--detach", &device])?;
+
+        let flag = device.replace("/dev/", "/sys/block/") + "/queue/rotational";
+        std::fs::write(&flag, u8::from(is_rotational).to_string()).map_err(BenchError::io(&flag))?;
         Ok(SparseDisk { file: file.to_owned(), device, _keeps_attached: opened? })
     }
 

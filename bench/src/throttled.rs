@@ -3,11 +3,14 @@
 //! The disk transfers one request at a time, in the order of arrival, so a small request waits behind a large one. Each
 //! request then takes a fixed access time, which overlaps with other requests. Flushes are free. The kernel's own throttle
 //! is no substitute, because it admits requests in bursts, and its time slices would decide the percentiles.
+//!
+//! With a seek time, it behaves like a hard disk. Each flush then costs that time, and so does each request that does not
+//! begin where the previous one ended.
 
 use fuser::{
     BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyEntry, ReplyOpen,
-    ReplyWrite, Request, WriteFlags,
+    INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyEntry,
+    ReplyOpen, ReplyWrite, Request, WriteFlags,
 };
 use parking_lot::{Mutex, MutexGuard};
 use std::ffi::OsStr;
@@ -29,6 +32,8 @@ const CACHE_TIME: Duration = Duration::from_secs(3600);
 pub struct State {
     /// Bytes per second, for reads and writes together. `None` lifts the throttle.
     pub rate: Option<f64>,
+    /// The seek time under the throttle, which is zero for an SSD.
+    pub seek: Duration,
     pub is_broken: bool,
     /// The time of the first request that found the disk broken.
     pub refused_at: Option<Instant>,
@@ -37,6 +42,8 @@ pub struct State {
     /// The end of the last transfer that was too large for metadata.
     pub last_data: Option<Instant>,
     busy_until: Option<Instant>,
+    /// The offset at which the last transfer ended.
+    head: u64,
 }
 
 /// A mounted disk. Dropping it unmounts the file system.
@@ -84,7 +91,8 @@ struct Server {
 
 impl Server {
     /// Calls `reply` when a transfer of `bytes` is complete. The argument of `reply` is false if the disk is broken.
-    fn transfer(&self, bytes: usize, reply: impl FnOnce(bool) + Send + 'static) {
+    /// A flush has no `offset`.
+    fn transfer(&self, offset: Option<u64>, bytes: usize, reply: impl FnOnce(bool) + Send + 'static) {
         let now = Instant::now();
         let mut state = self.state.lock();
         if state.is_broken {
@@ -94,8 +102,12 @@ impl Server {
         let time = |bytes: usize| {
             state.rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(bytes as f64 / rate))
         };
-        let end = state.busy_until.map_or(now, |until| until.max(now)) + time(bytes);
+        let seeks = state.rate.is_some() && offset != Some(state.head);
+        let seek = if seeks { state.seek } else { Duration::ZERO };
+        let end = state.busy_until.map_or(now, |until| until.max(now)) + seek + time(bytes);
         let due = end + time(ACCESS_BYTES);
+
+        state.head = offset.map_or(state.head, |offset| offset + bytes as u64);
         state.busy_until = Some(end);
         state.bytes += state.rate.map_or(0, |_| bytes as u64);
         if bytes >= ACCESS_BYTES {
@@ -161,10 +173,18 @@ impl Filesystem for Server {
     ) {
         let mut data = vec![0; size as usize];
         let read = self.content.read_at(&mut data, offset);
-        self.transfer(data.len(), move |works| match read {
+        self.transfer(Some(offset), data.len(), move |works| match read {
             Ok(len) if works => reply.data(&data[..len]),
             _ => reply.error(Errno::EIO),
         });
+    }
+
+    fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        // After this error, the kernel completes all flushes without asking.
+        if self.state.lock().seek.is_zero() {
+            return reply.error(Errno::ENOSYS);
+        }
+        self.transfer(None, 0, |works| if works { reply.ok() } else { reply.error(Errno::EIO) });
     }
 
     fn write(
@@ -181,7 +201,7 @@ impl Filesystem for Server {
     ) {
         let written = self.content.write_all_at(data, offset);
         let len = data.len();
-        self.transfer(len, move |works| match written {
+        self.transfer(Some(offset), len, move |works| match written {
             Ok(()) if works => reply.written(len as u32),
             _ => reply.error(Errno::EIO),
         });

@@ -104,7 +104,7 @@ impl Host {
             let incarnation = control.map.disks[&disk].incarnation;
             let open = DiskOpen::Format(DiskIdentity { cluster, host, disk, incarnation, boot_nonce });
             let shard = control.dispatcher.assign_disk(disk);
-            control.post(shard, Input::DiskAttached { disk, size, open });
+            control.post(shard, Input::DiskAttached { disk, size, is_rotational: false, open });
         }
 
         // Create each volume with one connected client.

@@ -76,6 +76,8 @@ pub enum Input {
         disk: DiskId,
         /// Disk size in bytes.
         size: u64,
+        /// True for a hard disk.
+        is_rotational: bool,
         open: DiskOpen,
     },
     /// A disk operation has completed.

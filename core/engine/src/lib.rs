@@ -169,7 +169,9 @@ impl Engine {
             }
             Input::MapRefreshDone { found, .. } => self.map_refresh_done(now, found, out),
             Input::Proposed { number, result } => self.proposed(now, number, result, out),
-            Input::DiskAttached { disk, size, open } => self.disk_attached(now, disk, size, open, out),
+            Input::DiskAttached { disk, size, is_rotational, open } => {
+                self.disk_attached(now, disk, size, is_rotational, open, out)
+            }
             Input::DiskDone { disk, done } => self.disk_done(now, disk, done, out),
             Input::LinkUp(host) => self.link_changed(now, host, true, out),
             Input::LinkDown(host) => self.link_changed(now, host, false, out),

@@ -46,6 +46,8 @@ pub struct StoreConfig {
     pub direct_from_blocks: u32,
     /// Time without commits after which committed data is written back.
     pub idle_writeback: Duration,
+    /// True for a hard disk, at which volumes take long turns. An engine sets it for each disk.
+    pub is_rotational: bool,
 }
 
 /// Default memory limit for record data, per disk.
@@ -63,6 +65,7 @@ impl Default for StoreConfig {
             log_retain_bytes: 64 << 20,
             direct_from_blocks: 16,
             idle_writeback: Duration::from_secs(1),
+            is_rotational: false,
         }
     }
 }

@@ -336,10 +336,11 @@ impl Shard {
             }
             Mail::Attach { disk, file, open } => {
                 self.close_disk(disk);
+                let is_rotational = file.is_rotational();
                 let (slot, size) = self.disks.add(file);
                 self.slots.insert(disk, slot);
                 self.disk_of.insert(slot, disk);
-                inputs.push(Input::DiskAttached { disk, size, open });
+                inputs.push(Input::DiskAttached { disk, size, is_rotational, open });
             }
         }
     }

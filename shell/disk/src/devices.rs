@@ -70,6 +70,14 @@ pub(crate) fn is_write_protected(device: &Metadata) -> bool {
     attribute(&sysfs_folder(device.rdev()), "ro").is_some_and(|flag| flag == "1")
 }
 
+/// Returns true if the kernel takes a device for a hard disk. Device-mapper and RAID devices inherit this from their drives.
+pub(crate) fn is_rotational(device: &Metadata) -> bool {
+    let folder = sysfs_folder(device.rdev());
+    // A partition has no queue of its own.
+    let flag = attribute(&folder, "queue/rotational").or_else(|| attribute(&folder, "../queue/rotational"));
+    flag.is_some_and(|flag| flag == "1")
+}
+
 /// Returns the IDs (see [`medium_ids`]) of the device with this folder in sysfs.
 fn device_ids(folder: &Path) -> Vec<String> {
     let read = |name| attribute(folder, name);

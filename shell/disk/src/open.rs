@@ -2,7 +2,7 @@
 
 use crate::{
     buffer::{ALIGN, BufferPool},
-    devices::{check_not_multipath, is_write_protected, underlying},
+    devices::{check_not_multipath, is_rotational, is_write_protected, underlying},
     error::{DiskError, DiskErrorKind},
 };
 use holdfast_types::BLOCK_BYTES;
@@ -41,6 +41,7 @@ pub struct OpenDisk {
     /// bytes.
     levels: Vec<File>,
     is_device: bool,
+    is_rotational: bool,
     size: u64,
     memory_align: usize,
 }
@@ -99,6 +100,7 @@ impl OpenDisk {
         Ok(OpenDisk {
             file: Arc::new(file),
             is_device: device,
+            is_rotational: device && is_rotational(&meta),
             levels,
             size,
             memory_align: memory_align(path),
@@ -141,6 +143,11 @@ impl OpenDisk {
     /// Returns the size in bytes, without a last block that is incomplete.
     pub fn size(&self) -> u64 {
         self.size
+    }
+
+    /// Returns true for a device that the kernel takes for a hard disk. A file never counts as one.
+    pub fn is_rotational(&self) -> bool {
+        self.is_rotational
     }
 
     /// Returns the alignment that a buffer needs in order to be written without copying.

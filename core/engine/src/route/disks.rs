@@ -9,7 +9,7 @@ use crate::timers::TimerKey;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use holdfast_cluster::{ClusterMap, Disk, DiskState};
-use holdfast_store::{DiskExpected, Store, StoreEvent, StoreOutput, Usage};
+use holdfast_store::{DiskExpected, Store, StoreConfig, StoreEvent, StoreOutput, Usage};
 use holdfast_types::{DequeSet, DiskDone, DiskId, DiskIncarnation, SegmentKey, Time};
 
 /// The disks that were attached.
@@ -59,10 +59,11 @@ impl Engine {
         now: Time,
         disk: DiskId,
         size: u64,
+        is_rotational: bool,
         open: DiskOpen,
         out: &mut Outputs,
     ) {
-        let config = self.config.store;
+        let config = StoreConfig { is_rotational, ..self.config.store };
         let mut orders = self.buffers.store.take();
         let is_listed_as_failed = self.map.disks.get(&disk).is_some_and(|it| it.state == DiskState::Failed);
         let has_failed =

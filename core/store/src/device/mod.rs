@@ -1,6 +1,5 @@
 //! The requests in flight on a disk, and what their completions show about the device's health.
 
-mod batch_floor;
 mod failed_reads;
 mod no_space;
 mod overtaken;
@@ -76,11 +75,11 @@ pub(crate) struct Device {
 }
 
 impl Device {
-    pub(crate) fn new(now: Time, last_token: u64) -> Self {
+    pub(crate) fn new(now: Time, last_token: u64, is_rotational: bool) -> Self {
         Self {
             last_token,
             in_flight: DequeMap::default(),
-            sharing: Sharing::default(),
+            sharing: Sharing::new(is_rotational),
             reads: Reads::default(),
             failed_reads: FailedReads::default(),
             silence: SilenceDetector::default(),
@@ -132,10 +131,9 @@ impl Device {
         self.sharing.is_shared().then(|| self.sharing.batch_bytes())
     }
 
-    /// Notes that the journal submits a batch. `bytes` includes the data that bypasses the ring. A batch `tests_floor`
-    /// if it has such data, and leaves appends waiting (`batch_floor.rs`).
-    pub(crate) fn batch_began(&mut self, bytes: u64, tests_floor: bool) {
-        self.sharing.batch_began(bytes, tests_floor);
+    /// Notes that the journal submits a batch. `bytes` includes the data that bypasses the ring.
+    pub(crate) fn batch_began(&mut self, bytes: u64) {
+        self.sharing.batch_began(bytes);
     }
 
     /// Notes that the journal's batch has become durable after the time `took`.

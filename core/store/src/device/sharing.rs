@@ -7,10 +7,11 @@
 //! A [`Window`] says how many bytes may be in flight. It follows the device, so that a request takes a small multiple of
 //! the time that it takes on the idle device. Resyncs have a narrower window, because they yield to clients.
 //!
+//! A hard disk has fixed, wide windows instead. Its seeks cost the same for any size, so short turns would waste it.
+//!
 //! To the rest of the store, a held piece is a request in flight that the device is slow to execute. The journal's
 //! appends take their turns before they are admitted (`journal/admission.rs`), and ask here for the size of a batch.
 
-use super::batch_floor::BatchFloor;
 use super::bytes_of;
 use crate::fair_queue::FairQueue;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -29,6 +30,10 @@ const IDLE_WINDOW_BYTES: u64 = 4 * IDLE_PIECE_BYTES;
 /// Time after a flow's last request from which it no longer counts. A client that waits for other disks sends requests
 /// rarely, and must not find this disk overloaded too.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
+/// The window of a hard disk. A journal batch of this size transfers data for longer than it seeks.
+const HARD_DISK_WINDOW_BYTES: u64 = 4 << 20;
+/// The bytes that a hard disk could transfer during a short seek. Each piece counts as that much longer.
+const SEEK_BYTES: u64 = 512 << 10;
 /// The time that a request may take on a shared device, in quarters of its time on the idle one.
 const TARGET_QUARTERS: u64 = 8;
 /// The same for a device that a resync fills.
@@ -57,6 +62,7 @@ impl Flow {
 /// The pieces that are held back from one disk. It needs no timer, because a piece is held only while another is in flight.
 #[derive(Debug, Default)]
 pub(super) struct Sharing {
+    is_rotational: bool,
     now: Time,
     /// The last client, or `None` before the first.
     last_client: Option<Flow>,
@@ -72,9 +78,8 @@ pub(super) struct Sharing {
     /// The bytes of the pieces in flight, and the part of them that serves resyncs.
     piece_bytes: u64,
     resync_bytes: u64,
-    /// The journal's batch in flight, and whether [`BatchFloor`] learns from it.
-    batch: Option<(Load, bool)>,
-    batch_floor: BatchFloor,
+    /// The journal's batch in flight.
+    batch: Option<Load>,
     window: Window,
     resync_window: Window,
     /// The times of a small read and of a small journal batch on the idle device.
@@ -142,6 +147,10 @@ impl Window {
 }
 
 impl Sharing {
+    pub fn new(is_rotational: bool) -> Self {
+        Self { is_rotational, ..Self::default() }
+    }
+
     pub fn set_time(&mut self, now: Time) {
         self.now = now;
     }
@@ -167,9 +176,10 @@ impl Sharing {
     pub fn piece_blocks(&self, flow: Flow) -> usize {
         let piece_of = |window: &Window| (window.0 / 4).clamp(PIECE_BYTES, MAX_PIECE_BYTES);
         let bytes = match flow {
-            Flow::Resync if self.has_clients() => piece_of(&self.resync_window),
-            Flow::Resync => IDLE_PIECE_BYTES,
-            _ if self.is_shared() => piece_of(&self.window),
+            Flow::Resync if !self.has_clients() => IDLE_PIECE_BYTES,
+            Flow::Resync if self.is_rotational => SEEK_BYTES,
+            Flow::Resync => piece_of(&self.resync_window),
+            _ if self.is_shared() && !self.is_rotational => piece_of(&self.window),
             _ => return usize::MAX,
         };
         bytes as usize / BLOCK_BYTES
@@ -177,9 +187,17 @@ impl Sharing {
 
     /// Returns the bytes of appends that the next journal batch should take from a shared disk.
     pub fn batch_bytes(&self) -> u64 {
+        if self.is_rotational {
+            return HARD_DISK_WINDOW_BYTES;
+        }
         let free = self.window.0.saturating_sub(self.piece_bytes);
-        let usual = free.max(self.window.0 / 2).max(self.batch_floor.bytes());
-        usual.max(self.batch_floor.probe_bytes().unwrap_or(0))
+        free.max(self.window.0 / 2)
+    }
+
+    /// Returns the bytes that a piece counts as. A resync's window limits only its data.
+    fn cost_of(&self, flow: Flow, piece: &DiskOrder) -> u64 {
+        let seek = if self.is_rotational && flow != Flow::Resync { SEEK_BYTES } else { 0 };
+        seek + bytes_of(&piece.kind) as u64
     }
 
     /// Takes a piece. Returns it if it need not wait for its turn. Otherwise [`Self::release`] returns it later.
@@ -197,13 +215,14 @@ impl Sharing {
             return Some(self.start(flow, piece));
         }
 
-        self.held.push(flow, bytes_of(&piece.kind) as u64, (flow, piece));
+        self.held.push(flow, self.cost_of(flow, &piece), (flow, piece));
         None
     }
 
     /// Returns the next piece, if it may be submitted to the device now.
     pub fn release(&mut self) -> Option<DiskOrder> {
-        let window = if self.has_clients() { self.resync_window.0 } else { IDLE_WINDOW_BYTES };
+        let is_narrow = self.has_clients() && !self.is_rotational;
+        let window = if is_narrow { self.resync_window.0 } else { IDLE_WINDOW_BYTES };
         let fits = |piece: &mut DiskOrder| {
             self.resync_bytes == 0 || self.resync_bytes + bytes_of(&piece.kind) as u64 <= window
         };
@@ -220,19 +239,18 @@ impl Sharing {
 
     /// Returns true if another piece of a client or of writeback fits. Neither the journal nor resyncs can take all room.
     fn has_room(&self) -> bool {
-        // Writeback must keep pace with the batches, however large they have to be.
-        let window = self.window.0.max(self.batch_floor.bytes());
+        let window = if self.is_rotational { HARD_DISK_WINDOW_BYTES } else { self.window.0 };
         let has_guaranteed_room = self.piece_bytes - self.resync_bytes < window / 4;
         !self.is_shared() || has_guaranteed_room || self.load(0).bytes < window
     }
 
     fn load(&self, own_bytes: u64) -> Load {
-        let batch_bytes = self.batch.map_or(0, |(batch, _)| batch.own_bytes);
+        let batch_bytes = self.batch.map_or(0, |batch| batch.own_bytes);
         Load { at: self.now, own_bytes, bytes: own_bytes + self.piece_bytes + batch_bytes }
     }
 
     fn start(&mut self, flow: Flow, piece: DiskOrder) -> DiskOrder {
-        let load = self.load(bytes_of(&piece.kind) as u64);
+        let load = self.load(self.cost_of(flow, &piece));
         let is_read = matches!(piece.kind, DiskOrderKind::Read { .. });
         self.in_flight.insert(piece.token, Piece { load, is_read, flow });
 
@@ -269,22 +287,18 @@ impl Sharing {
     }
 
     /// Notes that the journal submits a batch. `bytes` includes the data that bypasses the ring.
-    pub fn batch_began(&mut self, bytes: u64, tests_floor: bool) {
-        self.batch = Some((self.load(bytes), tests_floor));
+    pub fn batch_began(&mut self, bytes: u64) {
+        self.batch = Some(self.load(bytes));
     }
 
     /// Notes that the journal's batch is durable.
     pub fn batch_ended(&mut self) {
-        let Some((load, tests_floor)) = self.batch.take() else { return };
+        let Some(load) = self.batch.take() else { return };
         let took = self.now.since(load.at);
         self.batches_until = self.now + IDLE_AFTER;
 
         if load.was_idle() {
             self.idle_batch.note(took);
-        }
-        // A small batch says nothing. It leaves appends waiting too, if a large one did not fit behind its own.
-        if tests_floor && load.own_bytes >= self.batch_floor.bytes() * 3 / 4 {
-            self.batch_floor.note_full_batch(load.own_bytes, load.bytes, took);
         }
         self.window.note(load, took, self.target(TARGET_QUARTERS));
     }

@@ -53,10 +53,6 @@ impl Waiting {
         self.orders.is_empty()
     }
 
-    pub(super) fn awaits_batch(&self) -> bool {
-        !self.next_batch.is_empty()
-    }
-
     fn push(&mut self, key: SegmentKey, token: OrderToken, order: StoreOrder) {
         self.bytes += data_bytes(&order);
         let queue = self.orders.entry(key).or_default();

@@ -119,9 +119,10 @@ impl Builder {
         self.direct_bytes += data.len() as u64;
         let end =
             |(start, pieces): &(u64, Vec<Bytes>)| start + pieces.iter().map(Bytes::len).sum::<usize>() as u64;
-        match self.direct.last_mut() {
-            Some(last) if end(last) == at => last.1.push(data),
-            _ => self.direct.push((at, vec![data])),
+        // The streams of volumes that take turns alternate within a batch.
+        match self.direct.iter_mut().rfind(|run| end(run) == at) {
+            Some(run) => run.1.push(data),
+            None => self.direct.push((at, vec![data])),
         }
     }
 }
@@ -189,9 +190,7 @@ impl Disk {
         // A batch that takes more room than its entries were charged must not reach the disk.
         self.check_reserve();
 
-        // A batch inside the ring costs what the window already allows for. Data outside it adds seeks and a flush.
-        let tests_floor = builder.direct_bytes > 0 && self.journal.waiting.awaits_batch();
-        self.device.batch_began(len + builder.direct_bytes, tests_floor);
+        self.device.batch_began(len + builder.direct_bytes);
         let mut data = builder.data;
         data.insert(0, header);
         // If all data is inside the batch, use a single durable write. Otherwise, use ordinary writes for the

@@ -396,7 +396,8 @@ impl Recovery {
             journal.leave_behind(sequence);
             out.push(StoreOutput::Event(StoreEvent::JournalRecovered { offset }));
         }
-        let disk = Disk::opened(now, self.config, Device::new(now, self.token), journal, recovered, out);
+        let device = Device::new(now, self.token, self.config.is_rotational);
+        let disk = Disk::opened(now, self.config, device, journal, recovered, out);
         let report = OpenReport {
             identity,
             previous_boot_nonce: self.identity.unwrap_or(identity).boot_nonce,

@@ -45,7 +45,11 @@ fn volume(id: u64) -> SegmentKey {
 
 /// Returns a disk on which the volumes 1 to `count` each have 1 MiB in place, from their record 1. None was used lately.
 fn filled(count: u64) -> Rig {
-    let mut rig = Rig::format(96 * MIB, StoreConfig { journal_bytes: Some(32 * MIB), ..small() }, 1);
+    filled_with(count, small())
+}
+
+fn filled_with(count: u64, config: StoreConfig) -> Rig {
+    let mut rig = Rig::format(96 * MIB, StoreConfig { journal_bytes: Some(32 * MIB), ..config }, 1);
     for key in (1..=count).map(volume) {
         rig.call(|store, _, out| store.create_replica(key, out));
         let number = rig.order(key, append(vec![write(1, 1, 0, 256)]));
@@ -102,6 +106,24 @@ fn volumes_with_different_depths_and_sizes_write_the_same_number_of_bytes() {
     bytes_until(&mut rig, shallow[79]);
     let done = deep.iter().filter(|number| rig.outcomes.contains_key(number)).count();
     assert!((18..=24).contains(&done), "{done} writes of 64 KiB beside 80 of 16 KiB");
+}
+
+#[test]
+fn a_shared_hard_disk_gets_few_large_requests() {
+    let mut rig = filled_with(2, StoreConfig { is_rotational: true, direct_from_blocks: 16, ..small() });
+    let first = rig.order(volume(2), read(0, 1));
+    bytes_until(&mut rig, first);
+
+    // Two streams of 2 MiB each arrive in alternating parts.
+    for (part, id) in (0..16).flat_map(|part| [(part, 1), (part, 2)]) {
+        rig.order(volume(id), append(vec![write(1, 2 + u64::from(part), 1024 + 32 * part, 32)]));
+    }
+    let before = transferred(&rig);
+    let requests = core::iter::from_fn(|| step(&mut rig).then_some(())).count();
+    assert!(transferred(&rig) - before >= 4096 * KIB && requests <= 16, "{requests} requests");
+
+    (0..64).for_each(|block| _ = rig.order(volume(1), read(2 * block, 1)));
+    assert_eq!(rig.disk.orders().len(), 8, "each small read costs a seek");
 }
 
 /// A stream bypasses the journal, and its records pin their blocks. Before one is overwritten, its record is copied into the journal.

@@ -31,8 +31,13 @@ impl World {
             self.queue.after(OPEN_RETRY_DELAY, Event::Attach { disk, process: self.hosts[&host].run });
             return Ok(());
         }
+        self.give_disk_to_engine(host, disk, DiskOpen::Existing { boot_nonce })
+    }
+
+    /// Attaches a disk. Every fourth one counts as a hard disk.
+    fn give_disk_to_engine(&mut self, host: HostId, disk: DiskId, open: DiskOpen) -> Result<(), Failure> {
         let size = self.disk(disk).size();
-        self.input(host, Input::DiskAttached { disk, size, open: DiskOpen::Existing { boot_nonce } })
+        self.input(host, Input::DiskAttached { disk, size, is_rotational: disk.0.is_multiple_of(4), open })
     }
 
     /// Returns the hosts whose heartbeats would confirm `map` to `host`. The phases of a daemon are not simulated here.
@@ -55,9 +60,7 @@ impl World {
     }
 
     fn format(&mut self, identity: DiskIdentity) -> Result<(), Failure> {
-        let disk = identity.disk;
-        let size = self.disk(identity.disk).size();
-        self.input(identity.host, Input::DiskAttached { disk, size, open: DiskOpen::Format(identity) })
+        self.give_disk_to_engine(identity.host, identity.disk, DiskOpen::Format(identity))
     }
 
     pub(crate) fn disk_opened(&mut self, host: HostId, report: &OpenReport) {
