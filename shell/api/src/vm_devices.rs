@@ -101,6 +101,7 @@ pub struct ChangeVmDisk {
     pub bus: Option<DiskBus>,
     /// Boot from this disk before the other disks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(extend("default" = false))]
     pub boot_first: bool,
     /// Limit on the requests per second, from 10 to 10,000,000; 0 removes the limit. Takes effect at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -145,9 +145,9 @@ fn an_image_that_changes_after_its_check_reads_no_other_file_and_is_not_parsed_a
 
     let real = shell(&cluster, "command -v qemu-img");
     let unshare = shell(&cluster, "command -v unshare");
-    let swap = format!(
-        "[ $3 = true ] && pgrep -P $PPID -f discard=unmap >/dev/null && cat {at}/swapped >{at}/upload"
-    );
+    // The swap can happen again while the copy opens the image, which must not be empty then.
+    let overwrite = format!("cat {at}/swapped 1<>{at}/upload");
+    let swap = format!("[ $3 = true ] && pgrep -P $PPID -f discard=unmap >/dev/null && {overwrite}");
     let check = "[ $(id -u) != 0 ] && [ $(ulimit -d) != unlimited ] || exit 1";
     for (name, script) in [
         ("unshare", format!("{swap}; exec {}", unshare.trim())),

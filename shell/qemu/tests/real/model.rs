@@ -3,13 +3,15 @@
 use std::process::Command;
 
 /// The tests that need more than the model has.
-const REAL_ONLY: [&str; 3] = [
+const REAL_ONLY: [&str; 4] = [
     // The model has no handler for SIGTERM.
     "a_process_that_is_killed_has_crashed",
     // The model has no machine types, memory or firmware.
     "an_invalid_launch_reports_why",
     // The model has no disk controllers.
     "a_failed_pvscsi_request",
+    // The model accepts limits, but does not keep them.
+    "disks_on_all_buses_get_their_limits",
 ];
 
 #[test]

@@ -139,7 +139,7 @@ fn change(machine: &'static Machine, command: &str, arguments: &Value) -> Result
         }
 
         "qmp_capabilities" | "migrate-set-capabilities" | "migrate-set-parameters" => {}
-        "qom-set" | "system_wakeup" => {}
+        "qom-set" | "system_wakeup" | "block_set_io_throttle" => {}
         "block_resize" | "eject" | "blockdev-insert-medium" | "blockdev-close-tray" => {}
         "netdev_add" | "netdev_del" | "set_link" | "announce-self" => {}
         _ => bail!("The command {command} has not been found"),
