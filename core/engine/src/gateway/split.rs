@@ -18,7 +18,7 @@ const DISCARD_PART_BYTES: u64 = 8 << 20;
 
 /// Maximum length of a part that writes. A disk's journal takes a part as a whole, so the writes of other volumes wait for it
 /// (docs/decisions/0190).
-const WRITE_PART_BYTES: u64 = 128 << 10;
+pub const WRITE_PART_BYTES: u64 = 128 << 10;
 
 /// The part of a request that addresses a single segment.
 #[derive(Debug, PartialEq, Eq)]

@@ -27,6 +27,7 @@ use crate::options::FaultKind;
 use crate::world::{VOLUME, World};
 use bytes::Bytes;
 use holdfast_engine::FrontEndKind;
+use holdfast_engine::gateway::split::WRITE_PART_BYTES;
 use holdfast_iscsi::IQN_PREFIX;
 use holdfast_types::{
     BLOCK_BYTES, ConnectionId, Duration, EXTENT_BYTES, Generation, HostId, ProcessId, SECTOR_BYTES, Time,
@@ -68,7 +69,8 @@ const GUEST_ENDS_ONE_IN: u64 = 400;
 struct Request {
     tickets: Vec<Ticket>,
     sent: Time,
-    /// True if a refusal means that the request had no effect: it is within one extent, and was sent only once.
+    /// True if a refusal means that the request had no effect: it is within one extent, the gateway does not cut it, and it
+    /// was sent only once.
     whole: bool,
     size: usize,
     /// Index of the cell (block or sector under test) for a single-cell read or a COMPARE AND WRITE. The
@@ -545,7 +547,7 @@ impl World {
         };
 
         // Record a write of each cell in the history, and remember the request until its reply arrives.
-        let whole = is_in_one_extent(offset, len);
+        let whole = is_in_one_extent(offset, len) && (value == 0 || u64::from(len) <= WRITE_PART_BYTES);
         let ticket = |cell: &usize| self.history.sent(client, *cell, Action::Write(value), false);
         let tickets = history_cells.iter().map(ticket).collect();
         let size = SECTOR_BYTES;
