@@ -2,7 +2,7 @@
 
 use super::JobKind;
 use crate::api::StoreOutput;
-use crate::device::Purpose;
+use crate::device::{Flow, Purpose};
 use crate::disk::Disk;
 use crate::format::journal::is_intact;
 use crate::segment::LogEntry;
@@ -78,7 +78,13 @@ impl Disk {
         job.waiting += 1;
         job.reads.insert(read, vec![index]);
         let kind = DiskOrderKind::Read { offset: place.data, len: range.bytes() };
-        self.device.submit(kind, Purpose::Blocks { job: id, read }, out);
+        let purpose = Purpose::Blocks { job: id, read };
+
+        // Many copies can move records at once. As part of writeback, they take their turns together.
+        match job.kind {
+            JobKind::Copy { .. } => self.device.submit_piece(Flow::Writeback, kind, purpose, out),
+            _ => self.device.submit(kind, purpose, out),
+        }
     }
 
     pub(crate) fn record_read(&mut self, id: u64, index: usize, result: Result<Bytes, DiskFault>) {

@@ -128,23 +128,25 @@ fn a_shared_hard_disk_gets_few_large_requests() {
 
 /// A stream bypasses the journal, and its records pin their blocks. Before one is overwritten, its record is copied into the journal.
 #[test]
-fn a_write_into_a_recent_stream_causes_no_large_batch_on_a_shared_disk() {
+fn writes_into_recent_streams_cause_no_long_queue_on_a_shared_disk() {
     let config =
-        StoreConfig { journal_bytes: Some(32 * MIB), log_retain_bytes: 16 * MIB, ..StoreConfig::default() };
-    let mut rig = Rig::format(96 * MIB, config, 1);
-    [1, 2].map(volume).into_iter().for_each(|key| rig.call(|store, _, out| store.create_replica(key, out)));
-    let put = |rig: &mut Rig, lsn: u64, block: u32, count: u32| {
-        let number = rig.order(volume(1), append(vec![write(1, lsn, block, count)]));
+        StoreConfig { journal_bytes: Some(64 * MIB), log_retain_bytes: 48 * MIB, ..StoreConfig::default() };
+    let mut rig = Rig::format(256 * MIB, config, 1);
+    let streams = [1, 2, 3, 4, 5, 6].map(volume);
+    streams.into_iter().for_each(|key| rig.call(|store, _, out| store.create_replica(key, out)));
+    let put = |rig: &mut Rig, key: SegmentKey, lsn: u64, block: u32, count: u32| {
+        let number = rig.order(key, append(vec![write(1, lsn, block, count)]));
         bytes_until(rig, number);
-        rig.order(volume(1), StoreOrder::Commit { lsn: Lsn(lsn) });
+        rig.order(key, StoreOrder::Commit { lsn: Lsn(lsn) });
     };
-    (1..=32).for_each(|lsn| put(&mut rig, lsn, 32 * (lsn as u32 - 1), 32));
+    for key in streams {
+        (1..=32).for_each(|lsn| put(&mut rig, key, lsn, 32 * (lsn as u32 - 1), 32));
+    }
     rig.now += Duration::from_millis(1100);
     rig.call(|store, now, out| store.timer(now, out));
     while step(&mut rig) {}
 
-    rig.order(volume(2), read(0, 1));
-    put(&mut rig, 33, 5, 1);
+    streams.into_iter().for_each(|key| put(&mut rig, key, 33, 5, 1));
     rig.now += Duration::from_millis(1100);
     rig.call(|store, now, out| store.timer(now, out));
     let mut most = 0;
@@ -153,7 +155,7 @@ fn a_write_into_a_recent_stream_causes_no_large_batch_on_a_shared_disk() {
     }
 
     assert_eq!(rig.store.usage().dirty_bytes, 0);
-    assert!((128 * KIB..256 * KIB).contains(&most), "{most} bytes were in flight");
+    assert!((128 * KIB..512 * KIB).contains(&most), "{most} bytes were in flight");
 }
 
 /// A learner installs a resync image of 100 blocks (400 KiB), and then reads them for a digest. The bytes in flight must
