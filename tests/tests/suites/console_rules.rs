@@ -214,6 +214,8 @@ fn check_long_list(browser: &mut Browser, cluster: &Cluster) {
     assert!(rows >= 25, "rule 2: {rows} lines are to be seen on 1280 x 800");
     println!("figure: rule 2, lines on 1280 x 800: {rows} (25 at least)");
 
+    let is_complete = "document.querySelector('main table').ariaRowCount > 1000";
+    until("the list has all volumes", LIMIT, || browser.evaluate(is_complete) == true);
     browser.evaluate("scrollTo(0, document.documentElement.scrollHeight)");
     browser.wait_text(&["many-0999"]);
     browser.evaluate("scrollTo(0, 0)");
@@ -254,7 +256,7 @@ fn work_by_keyboard(browser: &mut Browser, cluster: &Cluster) {
     browser.wait_text(&["The guest of web shuts down"]);
 
     open(browser, cluster, 1, "/vms/web");
-    browser.wait_text(&["running", "image tiny"]);
+    browser.wait_text(&["running", "Image", "tiny"]);
     choose(browser, "web: stop");
     browser.wait_text(&["as in a power cut"]);
     confirm(browser);
