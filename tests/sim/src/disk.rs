@@ -6,7 +6,7 @@ use crate::event::Event;
 use bytes::Bytes;
 use holdfast_procedures::disk::OpenNonces;
 use holdfast_store::DiskIdentity;
-use holdfast_store::testing::{Cut, Rng, SimDisk, Traces};
+use holdfast_store::testing::{Cut, Rng, SUPERBLOCK_OFFSETS, SimDisk, Traces};
 use holdfast_types::{BLOCK_BYTES, DiskDone, DiskId, DiskOrder, DiskOrderKind, HostId};
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
@@ -157,6 +157,13 @@ impl Disk {
         self.note_damage(first..first + count);
         self.disk.faults.reads.extend(first..first + count);
         Some(block)
+    }
+
+    /// Returns true if no superblock can be read. The store then takes the whole disk for failed (docs/decisions/0144).
+    pub fn has_lost_superblocks(&self) -> bool {
+        SUPERBLOCK_OFFSETS
+            .iter()
+            .all(|offset| self.disk.faults.reads.contains(&(offset / BLOCK_BYTES as u64)))
     }
 
     fn note_damage(&mut self, blocks: Range<u64>) {

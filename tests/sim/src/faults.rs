@@ -341,6 +341,10 @@ impl World {
         let block = how(self.disk(disk), &mut rng);
         self.faults.damaged += u64::from(block.is_some());
         self.note(|| format!("fault: block {block:?} of disk {disk} {what}"));
+
+        if self.disk(disk).has_lost_superblocks() {
+            self.faults.declared_lost.insert(disk);
+        }
     }
 
     /// Ends one fault.

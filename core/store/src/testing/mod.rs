@@ -4,6 +4,7 @@ mod colliding;
 mod rig;
 mod sim_disk;
 
+pub use crate::format::superblock::SUPERBLOCK_OFFSETS;
 pub use colliding::{colliding_block, colliding_number};
 pub use rig::{RIG_DISK, Rig, identity};
 pub use sim_disk::{Cut, Faults, Rng, SimDisk, Traces};
