@@ -315,9 +315,11 @@ fn with_an_interrupted_join() -> Cluster {
 /// still in joint consensus, it would need both hosts 1 and 2.
 fn goes_on_without_one_of_the_first_two(mut cluster: Cluster) {
     for n in 1..=3 {
-        let metrics = |c: &Cluster| c.hosts[&HostId(n)].control.metrics();
-        cluster.wait("one set of voters", |c| (!metrics(c).joint).then_some(()));
-        assert_eq!(metrics(&cluster).voters, [1, 2, 3].map(HostId));
+        // A host that lags has not reached joint consensus yet, and so has an earlier set.
+        cluster.wait("one set of all three voters", |c| {
+            let metrics = c.hosts[&HostId(n)].control.metrics();
+            (!metrics.joint && metrics.voters == [1, 2, 3].map(HostId)).then_some(())
+        });
     }
     cluster.kill(2);
     cluster.propose(1, pool("two-of-three")).expect("a majority is there");
