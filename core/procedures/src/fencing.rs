@@ -12,6 +12,9 @@ use holdfast_types::{Duration, HostId, SegmentKey, Time, VolumeId};
 
 /// Maximum number of segments in a request. It bounds the size of the message, and the work of repeating it.
 const MAX_SEGMENTS_PER_REQUEST: usize = 8192;
+/// Maximum number of targets that are fenced at a time. An initiator that reconnects throughout a long outage can
+/// leave hundreds of sessions, and the work for each answer grows with the open requests.
+const MAX_TARGETS_AT_ONCE: usize = 32;
 
 /// The fences of one volume that are not committed yet.
 pub(crate) struct Fences {
@@ -44,11 +47,11 @@ impl Fences {
     pub(crate) fn advance<A: Clone + PartialEq>(&mut self, cx: &mut Context<'_, A>) -> Poll<()> {
         self.last_progress.get_or_insert(cx.now);
 
-        let mut due: Vec<Group> = self.groups.keys().copied().collect();
+        let mut due = self.due_groups();
         while let Some(group) = due.pop() {
             if let Poll::Ready(rest) = self.ask(cx, group) {
                 self.assign(cx.map, group.target, rest);
-                due = self.groups.keys().copied().collect();
+                due = self.due_groups();
             }
         }
 
@@ -66,6 +69,12 @@ impl Fences {
 
     pub(crate) fn uncommitted(&self) -> usize {
         self.groups.values().map(Vec::len).sum()
+    }
+
+    /// Returns the groups of the first targets that are not fenced yet.
+    fn due_groups(&self) -> Vec<Group> {
+        let first = self.groups.first_key_value().map_or(0, |(group, _)| group.target);
+        self.groups.keys().copied().take_while(|group| group.target < first + MAX_TARGETS_AT_ONCE).collect()
     }
 
     /// Adds each segment that still exists to the group of its owner.
@@ -106,4 +115,39 @@ impl Fences {
 fn owner_of(map: &ClusterMap, segment: SegmentKey) -> Option<HostId> {
     let info = map.segments.get(&segment.segment).filter(|info| info.key == segment)?;
     Some(info.granted.owner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{HOST, VOLUME, cluster};
+    use crate::{Output, Procedure, Running};
+    use holdfast_types::{GatewayId, ProcessIncarnation, SessionId};
+
+    impl Procedure for Fences {
+        type Action = ();
+        type Outcome = usize;
+
+        fn advance(&mut self, cx: &mut Context<'_, ()>) -> Poll<usize> {
+            Fences::advance(self, cx).map(|()| self.committed())
+        }
+    }
+
+    #[test]
+    fn a_thousand_sessions_are_fenced_with_few_open_requests() {
+        let map = cluster();
+        let gateway = GatewayId { host: HOST, incarnation: ProcessIncarnation(1) };
+        let targets: Vec<_> = (0..1000).map(|id| FenceTarget { gateway, session: SessionId(id) }).collect();
+        let mut running = Running::new(Fences::of_volume(&map, VOLUME, &targets));
+
+        let mut open = Vec::new();
+        let mut outcome = running.handle(Time(0), &map, None, &mut open);
+        while outcome.is_none() {
+            assert!(open.len() <= MAX_TARGETS_AT_ONCE, "{} requests are open", open.len());
+            let Some(Output::Start(_, Order::Fence { reply, .. })) = open.pop() else { panic!("{open:?}") };
+            outcome = running.handle(Time(0), &map, Some(reply.with(alloc::vec![0])), &mut open);
+        }
+
+        assert_eq!(outcome, Some(targets.len()));
+    }
 }

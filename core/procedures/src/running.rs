@@ -5,7 +5,7 @@
 //! to a cancelled order.
 
 use crate::{Answer, Order, Output, Proposed, Reply, Ticket};
-use alloc::{boxed::Box, sync::Arc, vec::Vec};
+use alloc::{boxed::Box, collections::VecDeque, sync::Arc, vec::Vec};
 use core::task::{Poll, ready};
 use core::{any::Any, marker::PhantomData};
 use holdfast_cluster::{ClusterMap, Command, ProposeError};
@@ -29,7 +29,8 @@ pub trait Procedure {
 /// A procedure in progress.
 pub struct Running<P: Procedure> {
     procedure: P,
-    calls: Vec<Call<P::Action>>,
+    /// The calls in the order in which they were last named. A round that repeats this order finds each at the front.
+    calls: VecDeque<Call<P::Action>>,
     last_ticket: Ticket,
     timer: Option<Time>,
 }
@@ -48,7 +49,7 @@ enum CallState {
 
 impl<P: Procedure> Running<P> {
     pub fn new(procedure: P) -> Self {
-        Self { procedure, calls: Vec::new(), last_ticket: NO_TICKET, timer: None }
+        Self { procedure, calls: VecDeque::new(), last_ticket: NO_TICKET, timer: None }
     }
 
     /// Advances the procedure. Call this at the start, for each answer, for each new map of the host, and at
@@ -109,7 +110,7 @@ pub struct Context<'a, A> {
     pub(crate) now: Time,
     /// The host's own map, which may be stale.
     pub(crate) map: &'a ClusterMap,
-    calls: &'a mut Vec<Call<A>>,
+    calls: &'a mut VecDeque<Call<A>>,
     last_ticket: &'a mut Ticket,
     starts: Vec<Output<A>>,
     timer: Time,
@@ -132,8 +133,9 @@ impl<A: Clone + PartialEq> Context<'_, A> {
     /// Returns an order's answer, once. Starts the order unless an equal one is open.
     fn ask<T: Any>(&mut self, make: impl Fn(Reply<T>) -> Order<A>) -> Poll<T> {
         let order = make(Reply(NO_TICKET, PhantomData));
-        let open = self.calls.iter().position(|call| call.order == order);
-        let state = match open.map_or(CallState::DueAt(self.now), |index| self.calls.remove(index).state) {
+        let index = self.calls.iter().position(|call| call.order == order);
+        let open = index.and_then(|index| self.calls.remove(index));
+        let state = match open.map_or(CallState::DueAt(self.now), |call| call.state) {
             CallState::Answered(answer) => {
                 return Poll::Ready(*answer.downcast().expect("the order's own reply made the answer"));
             }
@@ -145,7 +147,7 @@ impl<A: Clone + PartialEq> Context<'_, A> {
             }
             state => state,
         };
-        self.calls.push(Call { order, state, is_awaited: true });
+        self.calls.push_back(Call { order, state, is_awaited: true });
         Poll::Pending
     }
 
@@ -160,7 +162,7 @@ impl<A: Clone + PartialEq> Context<'_, A> {
         }
         let order = make(Reply(NO_TICKET, PhantomData));
         let at = self.now + RETRY_DELAY;
-        self.calls.push(Call { order, state: CallState::DueAt(at), is_awaited: true });
+        self.calls.push_back(Call { order, state: CallState::DueAt(at), is_awaited: true });
         self.timer = self.timer.min(at);
         Poll::Pending
     }
