@@ -23,6 +23,7 @@ as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi; }
 . "$root/tasks/search.sh"
 . "$root/tasks/bench.sh"
 . "$root/tasks/terraform.sh"
+. "$root/tasks/package.sh"
 
 usage() {
     cat <<'USAGE'
@@ -92,14 +93,17 @@ Development:
   bench migration  compare a live migration with QEMU's own, or measure the storage beside it (--mbit 1000)
   bench size       compare volumes of 16 GiB and 16 TiB that hold the same data (needs root)
   bench guard      compare the benchmark with and without a guard (about 15 minutes)
-  package          build target/package/holdfast_VERSION_ARCHITECTURE.deb
+  package          build the Debian package, and add it to a signed apt repository, with the provider and the collection
+    --repository D   the repository's folder (default: target/package/repository)
+    --key KEY        the GnuPG key that signs it (default: "Holdfast repository", which is created if you have none)
     --quick          pack the tests' build, which is slow and has no address randomisation, into target/package/quick
   provider         build the provider for Terraform and OpenTofu, and install it for this account
   deny             check the dependencies' licences, and look for security advisories (needs the internet)
   release [CHECK...]    run the checks of a release that have not passed yet, and write to docs/releases/ (many hours)
     --status         only list the checks with their results
     --again          also run those that have passed
-    --from BINARY    absolute path of the last release's program, for the suite upgrade (default: this build)
+    --ci COMMIT      record that CI has passed the check `tests` on this commit
+    -- OPTIONS       give these options to the one check, as in ./x release soak -- --minutes 20
   dependencies     only install the Debian packages that the tests need; no command starts or enables their services
 
 Suites, which CI does not run:

@@ -2,7 +2,8 @@
 # Installs, uses, upgrades and removes the package on a clean Debian 12 and 13. `./x test package` calls this script
 # as root.
 #
-# usage: test.sh TARGET_DIR PACKAGE
+# usage: test.sh TARGET_DIR REPOSITORY
+# REPOSITORY is the result of `./x package`, with one package.
 #
 # The test also runs a VM from TARGET_DIR/images/tiny.img, which images/tiny/make.sh builds.
 #
@@ -10,10 +11,11 @@
 # test works on a copy: first without systemd, as in an image build, then booted in a container without network. All
 # processes that it starts exit with it.
 set -euo pipefail
-target=${1:?the folder of the build} package=$(readlink -f "${2:?the package}")
+target=${1:?the folder of the build} signed=${2:?the signed repository}
+package=$(readlink -e "$signed"/pool/holdfast_*.deb)
 # Packages added to the base system: init, tools that read our files, an initiator, and our recommended packages.
 readonly INCLUDED=systemd,systemd-sysv,udev,man-db,needrestart,libnbd-bin,qemu-system-x86,qemu-utils
-readonly DATA=/var/lib/holdfast WRITTEN_BYTES=4194304 REPOSITORY=/var/tmp/repository
+readonly DATA=/var/lib/holdfast WRITTEN_BYTES=4194304 REPOSITORY=/var/tmp/repository SIGNED=/var/tmp/signed KEY=/etc/apt/keyrings/holdfast.asc
 work=$(mktemp -d "$target/package/test.XXXXXX") image=$target/images/tiny.img
 # shellcheck source=../tests/fixtures/debian/container.sh
 . "$(dirname "$0")/../tests/fixtures/debian/container.sh"
@@ -23,7 +25,19 @@ base() { echo "$target/package/base-$1-$(cksum <<<"$INCLUDED" | cut -d ' ' -f 1)
 # ---- checks ----------------------------------------------------------------------------------------------
 
 apt() { local where=$1; shift; "$where" apt-get -q -y -o APT::Sandbox::User=root "$@"; }
-install() { apt "$1" install --reinstall "/${package##*/}"; }
+install() { apt "$1" install --reinstall holdfast; }
+# Succeeds if apt refuses the repository while this file of it has one more byte.
+refuses_changed() {
+    echo >>"$root$SIGNED/$1"
+    rm -f "$root"/var/lib/apt/lists/*signed*
+    { apt offline update --error-on=any && apt offline install --download-only holdfast; } 2>&1 | tee "$work/refusal" && return 1
+    truncate -s -1 "$root$SIGNED/$1"
+    grep -iE 'Hash Sum mismatch|unexpected size' "$work/refusal"
+}
+archives_are_signed() (
+    gpg --dearmor <"$signed/holdfast.asc" >"$work/key.gpg" && cd "$signed/downloads" &&
+        gpgv --keyring "$work/key.gpg" --output - ../SHA256SUMS.asc | sha256sum --check | grep -cE '^(terraform-provider|holdfast-cluster)-.*: OK' | grep -x 2
+)
 files() { # lists the system's files, except those that every installation changes
     (cd "$root" && find . -xdev \( -path ./proc -o -path ./sys -o -path ./dev -o -path ./run -o -path ./tmp -o -path ./var/tmp \
         -o -path ./var/log -o -path ./var/cache -o -path ./var/lib/apt -o -path ./var/lib/dpkg -o -path ./var/lib/systemd \
@@ -198,10 +212,17 @@ test_release() {
     local old machine
     mkdir "$root"
     tar -xf "$(base "$1")" --numeric-owner -C "$root"
-    cp "$package" "$root/"
+    cp -r "$signed" "$root$SIGNED"
     cp "$image" "$root/var/tmp/"
 
-    apt offline update >/dev/null
+    echo "deb [signed-by=$KEY] copy:$SIGNED ./" >"$root/etc/apt/sources.list.d/holdfast.list"
+    cp "$root"/etc/apt/trusted.gpg.d/debian-archive-"$1"-stable.asc "$root$KEY"
+    check "apt refuses the repository under another key" not apt offline update --error-on=any
+    cp "$signed/holdfast.asc" "$root$KEY"
+    check "apt refuses a changed list of packages" refuses_changed Packages.gz
+    check "apt refuses a changed package" refuses_changed "pool/${package##*/}"
+    check "apt accepts the repository" apt offline update --error-on=any
+    check "the archives of the provider and the collection are signed" archives_are_signed
     check "it installs, with what it depends on, where no systemd runs" install offline
     check "curl, which sends alarms, was installed with it" offline curl --version
     check "it starts there, and says its version" offline holdfast --version
@@ -283,6 +304,6 @@ for release in $RELEASES; do
     "$(dirname "$0")/../tests/fixtures/debian/bootstrap.sh" "$name" apt $INCLUDED "$(base "$name")"
     echo "Debian $number"
     test_release "$name"
-    echo "figure: Debian $number: the package was installed, updated with a reboot, and purged"
+    echo "figure: Debian $number: the package was installed from the signed repository, updated with a reboot, and purged"
 done
 echo "${package##*/} holds on every release that was tested"

@@ -31,6 +31,7 @@ test_ansible() {
     mkdir -p "$work"
     ln -s "$(dirname "$(binary)")" "$work/debug"
     package=$(PACKAGE_COMPRESSION=none packaging/build.sh "$work" debug) || fail "the package could not be built; see the output above"
+    PATH=$(target_dir)/ansible/bin:$PATH pack_collection "$work/collection"
 
     as_root env PATH="$(target_dir)/ansible/bin:$PATH:/usr/sbin" CARGO_TARGET_DIR="$(target_dir)" HOLDFAST_BIN="$(binary)" \
         HOLDFAST_ANSIBLE_DEBIAN="$(ansible_debian)" HOLDFAST_ANSIBLE_PACKAGE="$package" integrations/ansible/tests/run.sh "$work" "$@"

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Builds the programs, the guests' images, and the Debian package (`./x package`).
+# Builds the programs and the guests' images.
 # The demo and the tests share one build. Benchmarks, the package and most suites use the release build.
 
 # Interval between two lines of a build's progress, when the output is not a terminal.
@@ -100,24 +100,4 @@ make_image() {
 
 make_signed_images() {
     tests/fixtures/signed/make.sh "$(target_dir)/images" || fail "the signed guest could not be built; see the output above"
-}
-
-make_package() {
-    [ $# = 0 ] || [ "$*" = --quick ] || bad "package takes only --quick; ./x test package tests it"
-    local programs folder=release
-    mapfile -t programs <packaging/programs
-    # shellcheck disable=SC2086 # a list of words
-    install_packages $BUILD_PACKAGES dpkg-dev
-    install_toolchain
-
-    if [ "$*" = --quick ]; then
-        HOLDFAST_BIN='' build_programs "${programs[@]}"
-        folder=debug
-        export PACKAGE_COMPRESSION=none
-    else
-        build_release "${programs[@]}"
-    fi
-
-    say "Packing"
-    packaging/build.sh "$(target_dir)" $folder || fail "the package could not be built; see the output above"
 }

@@ -8,10 +8,11 @@ simulator() { echo "$(target_dir)/debug/holdfast-sim"; }
 
 # Sets the caller's variable `minutes` from the arguments, and installs the compiler.
 prepare_search() {
-    if [ $# -gt 0 ]; then
-        [ $# = 2 ] && [ "$1" = --minutes ] && [[ $2 =~ ^[1-9][0-9]{0,4}$ ]] || bad "$verb takes --minutes and a number, such as --minutes 60"
+    while [ $# -gt 0 ]; do
+        [ "$1" = --minutes ] && [[ ${2:-} =~ ^[1-9][0-9]{0,4}$ ]] || bad "$verb takes --minutes and a number, such as --minutes 60"
         minutes=$2
-    fi
+        shift 2
+    done
 
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES

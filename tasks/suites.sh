@@ -19,9 +19,10 @@ guard-debian |                            |                 |the verdicts of the
 guard-soak   |                            |guard_soak       |the surveys of the guard            |the cost of a guard during an hour of migrations and backups
 preparation  |                            |guest_preparation|the preparation of imported guests  |that virt-v2v makes a Debian boot which finds no disk after its import
 console      |                            |console_rules    |the web console                     |the design rules of the console with 1,000 volumes (needs Node.js)
-upgrade      |--from BINARY               |upgrade          |a format on the wire or in the map  |a rolling upgrade from an earlier version while a client writes
-package      |                            |                 |the package, its units or programs  |installing, using, upgrading and removing the package on Debian 12 and 13
+upgrade      |--from last-release         |upgrade          |a format on the wire or in the map  |a rolling upgrade from the last release, or from a program, while a client writes
+package      |                            |                 |the package, its units or programs  |installing from the repository, using, upgrading and removing the package on Debian 12 and 13
 lab          |                            |                 |packaging, QEMU, disks or networks  |the first two days of a cluster on the servers of ./x lab, by the manual
+lab-upgrade  |                            |                 |a format, the package or its update |that cluster update takes the lab from the last release to this build, and one host back
 services     |                            |                 |the packages that ./x installs      |that ./x starts and enables no service on a clean Debian
 '
 
@@ -179,21 +180,36 @@ suite_console() {
 }
 
 suite_upgrade() {
-    local earlier; earlier=$(cd "$called_from" && realpath -m -- "${option[--from]}")
-    [ -f "$earlier" ] && [ -x "$earlier" ] || bad "--from needs the program of an earlier version, as in ./x test upgrade --from /usr/bin/holdfast"
+    local earlier program
+    if [ "${option[--from]}" = last-release ]; then
+        build_earlier_package
+        dpkg-deb --extract "$earlier" "${earlier%/*}/files"
+        program=${earlier%/*}/files/usr/bin/holdfast
+    else
+        program=$(cd "$called_from" && realpath -m -- "${option[--from]}")
+    fi
+    [ -f "$program" ] && [ -x "$program" ] || bad "--from needs the program of an earlier version, as in ./x test upgrade --from /usr/bin/holdfast"
+
     build_tests
-    HOLDFAST_EARLIER=$earlier run_selected --run-ignored only --no-capture -E 'test(/^upgrade::/)'
+    HOLDFAST_EARLIER=$program run_selected --run-ignored only --no-capture -E 'test(/^upgrade::/)'
 }
 
 suite_package() {
-    make_package
+    local own; own=$(target_dir)/package/tested
+    # The repository gets a key of its own, so the test leaves the builder's keyring alone.
+    rm -rf "$own"
+    install -d -m 700 "$own/keyring"
+    GNUPGHOME=$own/keyring make_package --repository "$own/repository"
+    gpgconf --homedir "$own/keyring" --kill all
+
     # shellcheck disable=SC2086 # lists of words
     install_packages $PACKAGE_TEST_PACKAGES $VM_PACKAGES
     make_image
-    as_root packaging/test.sh "$(target_dir)" "$(target_dir)"/package/holdfast_*.deb
+    as_root packaging/test.sh "$(target_dir)" "$own/repository"
 }
 
 suite_lab() { lab test; }
+suite_lab_upgrade() { lab test-upgrade; }
 
 suite_services() {
     # shellcheck disable=SC2086 # a list of words
@@ -204,19 +220,20 @@ suite_services() {
 # ---- other commands ----------------------------------------------------------------------------------------
 
 lab() {
-    local package_options=() package_folder=package
-    if [ "${1:-}" = --quick ]; then package_options=(--quick) package_folder=package/quick; shift; fi
-    if [[ ${1:-up} = @(up|test) ]]; then
+    local profile=release package='' earlier=''
+    if [ "${1:-}" = --quick ]; then profile=debug; shift; fi
+    [ "${1:-}" != test-upgrade ] || build_earlier_package
+    if [[ ${1:-up} = @(up|test|test-upgrade) ]]; then
         # Packing with xz takes over a minute.
-        PACKAGE_COMPRESSION=none make_package "${package_options[@]}"
+        PACKAGE_COMPRESSION=none build_package $profile
         # shellcheck disable=SC2086 # lists of words
-        install_packages $PACKAGE_TEST_PACKAGES $VM_PACKAGES $LAB_PACKAGES
+        install_packages $PACKAGE_TEST_PACKAGES $VM_PACKAGES $LAB_PACKAGES $REPOSITORY_PACKAGES
         make_image
         make_signed_images
         as_root tests/lab/images.sh "$(target_dir)/lab"
     fi
 
-    as_root env LAB_PACKAGE_FOLDER=$package_folder python3 -B tests/lab/lab.py "$(target_dir)" "${@:-up}"
+    as_root env LAB_PACKAGE="$package" LAB_EARLIER_PACKAGE="$earlier" python3 -B tests/lab/lab.py "$(target_dir)" "${@:-up}"
 }
 
 # Replays the incident on simulated hosts.

@@ -2,6 +2,8 @@
 # The provider for Terraform and OpenTofu: `./x provider`, and its lints and tests. It is a Cargo workspace of its own.
 
 readonly PROVIDER=terraform-provider-holdfast PROVIDER_SOURCE=integrations/terraform
+# The folder below a home in which `tofu init` looks by itself.
+readonly PROVIDER_MIRROR=.terraform.d/plugins/holdfast.local/holdfast/holdfast
 readonly OPENTOFU_VERSION=1.11
 
 provider_cargo() { CARGO_TARGET_DIR=$(target_dir)/terraform cargo "$1" --manifest-path $PROVIDER_SOURCE/Cargo.toml "${@:2}"; }
@@ -12,20 +14,26 @@ prepare_provider_build() {
     install_toolchain
 }
 
-# Copies the build of the profile $1 to where `tofu init` finds it, for the account whose home is $2.
-copy_provider() {
-    local version folder
+build_provider() {
+    prepare_provider_build
+    CARGO_TARGET_DIR=$(target_dir)/terraform build $PROVIDER --release --manifest-path $PROVIDER_SOURCE/Cargo.toml
+}
+
+# Packs the build of the profile $1 into the folder $2, under the name that `tofu init` expects.
+pack_provider() {
+    local version archive
     version=$(sed -n 's/^version = "\(.*\)"/\1/p' $PROVIDER_SOURCE/Cargo.toml)
-    folder=$2/.terraform.d/plugins/holdfast.local/holdfast/holdfast/$version/linux_$(dpkg --print-architecture)
-    install -D -t "$folder" "$(target_dir)/terraform/$1/$PROVIDER"
-    say "Installed $folder/$PROVIDER"
+    archive=$2/${PROVIDER}_${version}_linux_$(dpkg --print-architecture).zip
+    install_packages zip
+    mkdir -p "$2"
+    zip -q -1 --junk-paths --filesync "$archive" "$(target_dir)/terraform/$1/$PROVIDER" LICENSE || fail "$archive could not be written"
 }
 
 install_provider() {
     [ $# = 0 ] || bad "provider takes no arguments"
-    prepare_provider_build
-    CARGO_TARGET_DIR=$(target_dir)/terraform build $PROVIDER --release --manifest-path $PROVIDER_SOURCE/Cargo.toml
-    copy_provider release "$HOME"
+    build_provider
+    pack_provider release "$HOME/$PROVIDER_MIRROR"
+    say "Installed the provider in $HOME/$PROVIDER_MIRROR"
 }
 
 # Builds the provider and its unit tests. clippy runs as part of that (tests/rustc.sh).
@@ -65,7 +73,8 @@ test_provider() {
         say "$PROVIDER_SOURCE/tests/story.py: install OpenTofu or micromamba" >>"$1"
         return 0
     fi
-    copy_provider debug "$home"
+    rm -rf "${home:?}/$PROVIDER_MIRROR"
+    pack_provider debug "$home/$PROVIDER_MIRROR"
     # The demo gets a network of its own. All its processes end with the story.
     as_root env HOME="$HOME" PATH="$PATH:/usr/sbin" HOLDFAST_BIN="$(binary)" CARGO_TARGET_DIR="$(target_dir)" \
         unshare --net --pid --fork --kill-child --mount-proc python3 $PROVIDER_SOURCE/tests/story.py "$home" "${@:2}"

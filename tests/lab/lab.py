@@ -11,20 +11,23 @@ import time
 from pathlib import Path
 
 import checks
+import repository
 import servers
 import story
+import upgrade
 from servers import CARDS, SERVERS, Failed, require, run
 
 NAMESPACE = Path("/run/netns/holdfast-lab")
 HERE = Path(__file__).resolve().parent
 BY_NAME = {server.name: server for server in SERVERS}
-STEPS = {step.__name__: step for step in story.INSTALLATION + story.TWO_DAYS}
+TESTS = {"test": story.INSTALLATION + story.TWO_DAYS, "test-upgrade": upgrade.STORY}
+STEPS = {step.__name__: step for steps in TESTS.values() for step in steps}
 
 
 def parse():
     parser = argparse.ArgumentParser(prog="./x lab")
     commands = parser.add_subparsers(dest="command", required=True)
-    for name in "up test down messages play ssh on off pull plug".split():
+    for name in "up test test-upgrade down messages play ssh on off pull plug".split():
         command = commands.add_parser(name)
         if name in ("ssh", "on", "off", "pull", "plug"):
             command.add_argument("server", choices=BY_NAME)
@@ -48,8 +51,8 @@ def down(folder):
 def boot(target):
     for folder in "share", "backup":
         os.mkdir(folder)
-    packages = (target / os.environ.get("LAB_PACKAGE_FOLDER", "package")).glob("*.deb")
-    for file in [*packages, *target.glob("images/*.img"), "../debian.img", "../id_ed25519.pub", "../fence-agents"]:
+    repository.create(filter(None, [os.environ["LAB_PACKAGE"], os.environ["LAB_EARLIER_PACKAGE"]]))
+    for file in [*target.glob("images/*.img"), "../debian.img", "../id_ed25519.pub", "../fence-agents"]:
         run(["cp", "-r", file, "share"])
     # At its usual pace, this guest's writes leave an emulated server no time for anything else.
     mcopy = ["env", "MTOOLS_SKIP_CHECK=1", "mcopy", "-o", "-i", "share/tiny.img"]
@@ -81,9 +84,9 @@ def inside(target, given):
             boot(target)
             play(story.INSTALLATION)
             print("Log in with `./x lab ssh alpha`. Images for guests are in /mnt/lab. `./x lab down` ends the lab.")
-        case "test":
+        case "test" | "test-upgrade":
             boot(target)
-            play(list(STEPS.values()))
+            play(TESTS[given.command])
         case "play":
             play([STEPS[name] for name in given.steps])
         case "messages":
@@ -106,14 +109,14 @@ def main():
         return inside(target, given)
     if given.command == "down":
         return down(folder)
-    if given.command in ("up", "test"):
+    if given.command in ("up", *TESTS):
         require(not NAMESPACE.exists(), "a lab is running already; `./x lab down` ends it")
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(mode=0o700)
         run(["ip", "netns", "add", NAMESPACE.name])
     require(NAMESPACE.exists(), "no lab is running; `./x lab` starts one")
     status = subprocess.call(["nsenter", f"--net={NAMESPACE}", sys.executable, "-B", *sys.argv])
-    if given.command == "test":
+    if given.command in TESTS:
         require(status == 0, "the servers stay on for a look: `./x lab ssh alpha`, and then `./x lab down`")
         down(folder)
     return status

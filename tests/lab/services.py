@@ -1,4 +1,7 @@
-"""The servers' surroundings: a receiver of webhooks, which appends to messages.jsonl, and a time server (RFC 4330)."""
+"""The servers' surroundings: a web server, and a time server (RFC 4330).
+
+The web server has the folder `www`, and appends the webhooks that it receives to messages.jsonl.
+"""
 import http.server
 import socket
 import struct
@@ -10,7 +13,10 @@ from servers import clock_lag
 SECONDS_FROM_1900_TO_1970 = 2208988800
 
 
-class Receiver(http.server.BaseHTTPRequestHandler):
+class WebServer(http.server.SimpleHTTPRequestHandler):
+    def __init__(self, *arguments):
+        super().__init__(*arguments, directory="www")
+
     def do_POST(self):
         with open("messages.jsonl", "ab") as messages:
             messages.write(self.rfile.read(int(self.headers["Content-Length"])) + b"\n")
@@ -29,4 +35,4 @@ def serve_time():
 
 
 threading.Thread(target=serve_time, daemon=True).start()
-http.server.ThreadingHTTPServer(("", 80), Receiver).serve_forever()
+http.server.ThreadingHTTPServer(("", 80), WebServer).serve_forever()

@@ -4,23 +4,17 @@ import time
 from pathlib import Path
 
 import encryption as recipe
+import repository
 from checks import manual, manual_file, messages, on_all, wait_until_healthy, wait_until_told
 from servers import SERVERS, SLOWDOWN, SSH, Failed, require, run, until
 
 ALPHA, BETA, GAMMA = SERVERS
-PACKAGE = {"./holdfast_VERSION_amd64.deb": "/mnt/lab/holdfast_*.deb"}
 START = "systemctl enable --now holdfast.socket holdfast.service"
 RUN_VM = "holdfast vm run debian-13 web --cpus 2 --memory 4G --disk 40G --user admin --ssh-key ~/.ssh/id_ed25519.pub"
 JOBS = "systemctl set-property system-holdfast-jobs.slice MemoryMax=16G"
 # The server of this file system never answers, and further mounts lie below it.
 HANG_MNT = ("exec 3<>/dev/fuse; mount -c -n -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0,allow_other hung /mnt; "
             "sleep infinity >/dev/null 2>&1 </dev/null & echo $! >hung.pid")
-# A repository with a newer Holdfast. That depends on new microcode, for which a server must reboot.
-PUBLISH = """rm -rf next microcode; mkdir -p share/updates microcode/DEBIAN; dpkg-deb -R share/holdfast_*.deb next
-    sed -i "/^Version:/s/$/+$0/; /^Depends:/s/$/, lab-microcode/" next/DEBIAN/control
-    { echo Package: lab-microcode; grep -E '^(Version|Architecture|Maintainer|Description):' next/DEBIAN/control; } >microcode/DEBIAN/control
-    for tree in next microcode; do dpkg-deb -Znone -b $tree share/updates/$tree.deb; rm -r $tree; done
-    cd share/updates; dpkg-scanpackages . >Packages"""
 # The servers' time after which a rebuild would begin in the step `update`.
 REPLACE_AFTER_SECONDS = 30
 
@@ -66,13 +60,17 @@ def goes_on(before, booted_again=False, asked=ALPHA):
 
 
 def install():
-    """The package is installed, and three servers become a cluster."""
+    """The package is installed from the repository, and three servers become a cluster."""
     on_all(lambda server: server.wait_until_booted())
-    on_all(lambda server: manual(server, "apt install ./holdfast_VERSION_amd64.deb", PACKAGE, "y\n"))
-    on_all(lambda server: server.run("echo 'deb [trusted=yes] file:/mnt/lab/updates ./' >/etc/apt/sources.list"))
+    on_all(repository.add_source)
+    on_all(lambda server: manual(server, "apt install holdfast", stdin="y\n"))
     for disk, reason in ("/etc/disk:1G", "ProtectSystem"), ("/dev/vda", "is in use"):
         said = refusal(lambda: ALPHA.run(f"holdfast init --addr 10.0.2.1 --disk {disk}"))
         require(reason in said, said)
+    create_cluster()
+
+
+def create_cluster():
     for server in SERVERS:
         if server is ALPHA:
             manual(server, "holdfast init --addr 192.0.2.1 --disk /dev/sdb --name lab", {"sdb": "nvme0n1"})
@@ -85,7 +83,7 @@ def install():
         require(re.match(rf"cluster +lab .* {server.name} ", status, re.DOTALL) and "has joined" not in status, f"the first status is wrong:\n{status}")
         until("the host votes", lambda: server.ask(f"host show {server.name}")["voter"])
     manual(ALPHA, "holdfast ha set --takeover 45s")
-    accept_findings("authorized_keys", "sources.list")
+    accept_findings("authorized_keys")
 
 
 def configure():
@@ -162,7 +160,7 @@ def update():
 
     start_web()
     number = ALPHA.ask("cluster update --status")["number"]
-    run(["sh", "-ec", PUBLISH, str(number + 1)])
+    repository.publish_rebuild(number + 1)
     for server in SERVERS:
         # This setting ends with the server's reboot.
         server.run(f"systemctl set-environment HOLDFAST_REPLACE_AFTER={REPLACE_AFTER_SECONDS}; systemctl restart holdfast")
@@ -563,7 +561,7 @@ def removal():
     manual(GAMMA, "apt remove holdfast", stdin="y\n")
     left = GAMMA.run("ip -brief link; nft list tables; ovs-vsctl show; systemctl list-units --no-legend --type=service,socket,scope 'holdfast*'")
     require(not re.search(r"hf[btvp]|holdfast", left), left)
-    manual(GAMMA, "apt install ./holdfast_VERSION_amd64.deb", PACKAGE, "y\n")
+    manual(GAMMA, "apt install holdfast", stdin="y\n")
     manual(GAMMA, START)
     return {"guard-overruled"}
 

@@ -6,7 +6,7 @@
 # Each check has its own processes and network, so it collides with no other cluster, and leaves nothing running.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")"
-work=${1:?an empty folder}
+work=${1:?a folder that has the archive in collection/}
 shift
 [ $# -gt 0 ] || set -- lint modules role
 export LC_ALL=C.UTF-8 PYTHONDONTWRITEBYTECODE=1 ANSIBLE_NOCOLOR=1 ANSIBLE_SSH_CONTROL_PATH_DIR=/run
@@ -16,7 +16,7 @@ export PYTHONWARNINGS="ignore:DSA is deprecated"
 run_check() {
     export HOLDFAST_ANSIBLE_WORK=$work/$1 ANSIBLE_HOME=$work/$1/ansible
     mkdir -p "$HOLDFAST_ANSIBLE_WORK"
-    ansible-galaxy collection install .. >/dev/null
+    ansible-galaxy collection install "$work"/collection/holdfast-cluster-*.tar.gz >/dev/null
 
     # The shell stays as the namespace's first process, which must collect the orphans.
     # shellcheck disable=SC2016 # the inner shell expands this

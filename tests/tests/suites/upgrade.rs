@@ -37,7 +37,7 @@ fn use_through_every_host(cluster: &Cluster, round: usize) {
 /// Each step restarts one host with the old or the new program. The cluster map keeps its earlier format until the
 /// operator confirms the upgrade. If the format then changes, the old program must refuse to start.
 #[test]
-#[ignore = "needs the program of an earlier version: ./x test upgrade --from PROGRAM"]
+#[ignore = "needs the program of an earlier version: ./x test upgrade"]
 fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_prevents_a_downgrade() {
     let earlier = std::env::var_os("HOLDFAST_EARLIER").map(PathBuf::from);
     let earlier = earlier.expect("HOLDFAST_EARLIER names the program of an earlier version");
