@@ -23,10 +23,15 @@ RUNS = Path("docs/verification.json")
 MARK = "<!-- ./x release writes the rest of this page. -->\n"
 # All paths except the documents, and the corpus that the fuzzers renew.
 CODE = [".", ":!*.md", ":!docs/*.png", f":!{RUNS}", ":!tests/fuzz/corpus/*.tar.gz"]
-SEED_SECONDS, PROGRESS_SECONDS = 4 * 3600, 60
+PROGRESS_SECONDS = 60
+CI = "the machine of CI"
+# The checks that search with a simulator, and the processor seconds that their runs must add up to.
+SEARCHES = {"seeds": 3 * 3600, "histories": 3600}
+# The patterns of a search's totals: its plays, those that failed, and its processor seconds.
+TOTALS = r"(\d+) (?:runs,|histories have)", r"(\d+) (?:have )?failed", r"(\d+) processor seconds"
 # The lines of a log that the page repeats.
 FIGURE = re.compile(
-    r"^(?:.*\bfigure: | {6}(?=\S.*  ok$)|(?=(?:ok|over) .*\(goal |\d+ (?:passed,|runs,|steps passed)|#\d+\s+DONE|FAILED seed|x: |lab: ))(.*)", re.M
+    r"^(?:.*\bfigure: | {6}(?=\S.*  ok$)|(?=(?:ok|over) .*\(goal |\d+ (?:passed,|runs,|steps passed|histories have)|#\d+\s+DONE|FAILED seed|x: |lab: ))(.*)", re.M
 )
 
 
@@ -42,13 +47,12 @@ def git(*arguments):
     return done.stdout.strip()
 
 
-def all_checks(suites, fuzzers, earlier):
+def all_checks(suites, fuzzers):
     """Returns the arguments of ./x for each check, in the order in which they run."""
     checks = {"deny": ["deny"], "tests": ["test", "--all"], "incident": ["incident"]}
     checks |= {suite: ["test", suite] for suite in suites}
-    checks["upgrade"] += ["--from", earlier]
     checks |= {f"fuzz-{name}": ["fuzz", name, "--minutes", "10"] for name in fuzzers}
-    return checks | {"seeds": ["seeds", "--minutes", "10"]}
+    return checks | {name: [name, "--minutes", "10"] for name in SEARCHES}
 
 
 def head():
@@ -81,10 +85,10 @@ class Results:
         runs = (run for run in self.runs if run["check"] == check)
         return [run for run in runs if not any(check in self.affected(names) for *_, names in changes(run["commit"], self.head))]
 
-    def seed_totals(self):
-        """Returns the number of simulated seeds, of those that failed, and of the simulator's processor seconds."""
-        text = "\n".join(line for run in self.current("seeds") for line in run["figures"])
-        return [sum(map(int, re.findall(rf"(\d+) {unit}", text))) for unit in ("runs,", "failed\n", "processor seconds")]
+    def totals(self, search):
+        """Returns the sums of `TOTALS` over the runs of a search. The last figure of a run includes its earlier ones."""
+        texts = ["\n".join(run["figures"]) for run in self.current(search)]
+        return [sum(int(["0", *re.findall(pattern, text)][-1]) for text in texts) for pattern in TOTALS]
 
     def verdict(self, check):
         runs = self.current(check)
@@ -94,26 +98,28 @@ class Results:
         newest = max((run["began"] for run in runs if run["passed"]), default=0)
         if any(not run["passed"] and run["began"] + run["seconds"] > newest for run in runs):
             return "failed"
-        # A simulator that has crashed names no seed to repeat.
-        if check == "seeds" and any(not run["passed"] and "seed " not in " ".join(run["figures"]) for run in runs):
+        if check not in SEARCHES:
+            return "passed"
+        # A simulator that has crashed names no seed to repeat, and no later run repeats a failed history.
+        if any(not run["passed"] and "FAILED seed " not in " ".join(run["figures"]) for run in runs):
             return "failed"
-        return "unfinished" if check == "seeds" and self.seed_totals()[2] < SEED_SECONDS else "passed"
+        return "unfinished" if self.totals(check)[2] < SEARCHES[check] else "passed"
 
     def page(self):
         table, figures, counted = [], [], []
         for check in self.checks:
-            runs, verdict = self.current(check)[0 if check == "seeds" else -1:], self.verdict(check)
+            runs, verdict = self.current(check)[0 if check in SEARCHES else -1:], self.verdict(check)
             counted += runs
             commits = ", ".join(dict.fromkeys(run["commit"] for run in runs))
-            minutes = f"{sum(run['seconds'] for run in runs) / 60:.0f}" if runs else ""
+            minutes = f"{sum(run['seconds'] for run in runs) / 60:.0f}" if runs and runs[-1]["machine"] != CI else ""
             failures = sum(run["check"] == check and not run["passed"] for run in self.runs) or ""
             shown = verdict if verdict == "passed" else f"**{verdict}**"
             command = runs[-1]["command"] if runs else " ".join(self.checks[check])
             table.append(f"| {check} | `./x {command}` | {shown} | {commits} | {minutes} | {failures} |")
             lines = runs[-1]["figures"] if runs else []
-            if check == "seeds" and runs:
-                total, failed, seconds = self.seed_totals()
-                lines = [f"{total} seeds, {failed} failed, in {seconds // 60} of {SEED_SECONDS // 60} processor minutes"]
+            if check in SEARCHES and runs:
+                total, failed, seconds = self.totals(check)
+                lines = [f"{total} {check}, {failed} failed, in {seconds // 60} of {SEARCHES[check] // 60} processor minutes"]
             if lines:
                 figures += ["", f"### {check}", "", *(f"    {line}" for line in lines)]
         passed = sum(self.verdict(check) == "passed" for check in self.checks)
@@ -199,6 +205,13 @@ def run_check(check, arguments, folder):
     }
 
 
+def run_in_ci(arguments, commit):
+    """Returns the record of a run of the check `tests` that CI has passed."""
+    commit = git("rev-parse", "--short=9", "--verify", "--end-of-options", f"{commit}^{{commit}}")
+    return {"check": "tests", "command": " ".join(arguments), "commit": commit, "passed": True,
+            "began": round(time.time(), 3), "seconds": 0, "machine": CI, "figures": ["passed in CI"]}
+
+
 def main():
     target, suites, fuzzers = Path(sys.argv[1]), sys.argv[2].split(), sys.argv[3].split()
     parser = argparse.ArgumentParser(add_help=False)
@@ -206,17 +219,22 @@ def main():
     parser.add_argument("names", nargs="*")
     parser.add_argument("--status", action="store_true")
     parser.add_argument("--again", action="store_true")
-    parser.add_argument("--from", dest="earlier")
-    given = parser.parse_intermixed_args(sys.argv[4:])
-    checks, folder = all_checks(suites, fuzzers, os.path.relpath(given.earlier or target / "release/holdfast")), target / "verification"
+    parser.add_argument("--ci")
+    words = sys.argv[4:]
+    end = words.index("--") if "--" in words else len(words)
+    given, options = parser.parse_intermixed_args(words[:end]), words[end + 1:]
+    if options and len(given.names) != 1:
+        parser.error("options after -- need the name of one check")
+    checks, folder = all_checks(suites, fuzzers), target / "verification"
     for name in set(given.names) - set(checks):
         fail(f"there is no check '{name}'; the checks are {', '.join(checks)}", 2)
     folder.mkdir(parents=True, exist_ok=True)
-    names, results = given.names or checks, record(checks, folder, [])
-    for check in [] if given.status else names:
-        is_due = results.verdict(check) != "passed" or given.again or (check == "upgrade" and given.earlier)
+    names = given.names or checks
+    results = record(checks, folder, [run_in_ci(checks["tests"], given.ci)] if given.ci else [])
+    for check in [] if given.status or given.ci else names:
+        is_due = results.verdict(check) != "passed" or given.again
         while is_due:
-            results = record(checks, folder, [run_check(check, checks[check], folder)])
+            results = record(checks, folder, [run_check(check, checks[check] + options, folder)])
             is_due = results.verdict(check) == "unfinished"
     for check in names:
         print(f"{check:14}{results.verdict(check)}")

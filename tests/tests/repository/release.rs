@@ -3,7 +3,7 @@
 use std::process::Command;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/release.py");
-/// An `x` that records its calls. Each run of seeds counts as two of the four hours.
+/// An `x` that records its calls. Each search counts as two hours, of the three that the seeds need.
 const SETUP: &str = r#"
     git init -q; git config user.name test; git config user.email test@localhost; git config commit.gpgsign false
     mkdir -p docs/releases target; echo /target >.gitignore
@@ -20,16 +20,16 @@ fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it(
     let folder = tempfile::tempdir().expect("a folder");
     let read = |file| std::fs::read_to_string(folder.path().join(file)).expect("the file exists");
     let fix = |trailer| format!("echo >>code; git add .; git commit -qm Fix -m '{trailer}'");
-    let all = "deny test incident test seeds seeds";
+    let all = "deny test incident test seeds seeds histories";
     for (before, calls, passes) in [
         // The rows share one repository, so each continues where the previous one ended.
         // The first run is killed in its third check.
         (format!("{SETUP}; export FAILS=deny KILLED=incident"), "deny test incident", false),
         // Later runs repeat only what has not passed.
-        ("export FAILS=seeds SEED=1".into(), "deny incident test seeds", false),
+        ("export FAILS=seeds SEED=1".into(), "deny incident test seeds histories", false),
         (String::new(), "seeds", true),
         // A trailer can exempt checks.
-        (fix("Affects: all but deny, seeds"), "test incident test", true),
+        (fix("Affects: all but deny, seeds"), "test incident test histories", true),
         // A change of a document repeats nothing, and neither does a commit that affects no check.
         ("echo >README.md; git add .; git commit -qm Words".into(), "", true),
         (fix("Affects: none"), "", true),
@@ -39,6 +39,9 @@ fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it(
         // A misspelt or missing trailer repeats every check.
         (fix("Affects: dney"), all, true),
         (fix("No trailer"), all, true),
+        // A run in CI counts until a commit affects it.
+        (fix("Affects: tests") + "; python3 -B \"$0\" target upgrade '' --ci HEAD", "", true),
+        (fix("Affects: tests") + "; python3 -B \"$0\" target upgrade '' --ci HEAD^ || :", "test", true),
         // Nothing runs until an uncommitted change is reverted.
         (fix("Affects: deny") + "; echo >>code", "", false),
         ("git checkout -q code".into(), "deny", true),
@@ -53,10 +56,10 @@ fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it(
 
         let is_released = !before.contains("Unreleased");
         let page = read(if is_released { "docs/releases/1.2.3.md" } else { "docs/releases/unreleased.md" });
-        assert_eq!(page.contains("5 of 5 checks have passed"), passes, "{before}");
+        assert_eq!(page.contains("6 of 6 checks have passed"), passes, "{before}");
     }
 
     let page = read("docs/releases/1.2.3.md");
-    assert!(page.contains("5 of 5 checks have passed"), "{page}");
+    assert!(page.contains("6 of 6 checks have passed"), "{page}");
     assert!(page.starts_with("Preface\n") && page.contains("| Fix | deny |"), "{page}");
 }
