@@ -42,7 +42,9 @@ pub use rebuild::{Backlog, Outlook, RebuildForecast};
 pub use restarts::restart_report;
 pub use segments::{SegmentHealth, UnhealthySegments};
 pub use shutdown::excuse_for_shutdown;
-pub use stale::{EndangeredVolumes, awaited_copies_advice, gone_losses, lost_disk_losses, stale_losses};
+pub use stale::{
+    EndangeredVolumes, awaited_copies_advice, damage_losses, gone_losses, lost_disk_losses, stale_losses,
+};
 pub use task_forecast::TaskForecast;
 pub use update::{update_delay, warnings_before_update};
 pub use vm_problems::unfit_hosts;

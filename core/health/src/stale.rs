@@ -7,7 +7,7 @@ use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, Problem, Subject};
 use holdfast_cluster::{ClusterMap, Format, Mixing, StaleVolume, Volume, losses, segments_to_salvage};
 use holdfast_types::text::name_some;
-use holdfast_types::{HostId, Size, SnapshotId, SnapshotNumber, VolumeId};
+use holdfast_types::{HostId, Size, SnapshotId, SnapshotNumber, VolumeId, write_quorum};
 
 type StaleVolumes = BTreeMap<VolumeId, StaleVolume>;
 
@@ -82,6 +82,7 @@ pub fn stale_losses(map: &ClusterMap, stale: &StaleVolumes) -> Vec<String> {
         );
     }
     losses.extend(mixing_losses(map, stale, &hosts));
+    losses.extend(unrecorded_losses(map, stale, &hosts));
     losses.extend(names(map, stale, |it| it.lacks_task).map(|volumes| {
         format!(
             "An import, a restore, a rollback or a flatten of {volumes} ended while {hosts} was away. \
@@ -119,6 +120,38 @@ fn mixing_losses(map: &ClusterMap, stale: &StaleVolumes, hosts: &str) -> Vec<Str
     };
 
     BTreeSet::from_iter(stale.values().filter_map(|it| it.mixing)).into_iter().filter_map(sentence).collect()
+}
+
+/// Returns sentences on the harm that the records of departures can neither show nor exclude (docs/decisions/0145).
+fn unrecorded_losses(map: &ClusterMap, stale: &StaleVolumes, hosts: &str) -> Vec<String> {
+    let mut in_parts = Vec::new();
+    let mut with_quorum = Vec::new();
+    for (volume, facts) in stale.iter().filter_map(|(id, facts)| Some((map.volumes.get(id)?, facts))) {
+        if facts.mixing.is_none() && map.segments_of(volume.id).nth(1).is_some() {
+            in_parts.push(volume.name.as_str());
+        }
+        let copies = usize::from(volume.copies);
+        if write_quorum(copies) < copies {
+            with_quorum.push(volume.name.as_str());
+        }
+    }
+
+    let mut losses = Vec::new();
+    if !in_parts.is_empty() {
+        losses.push(format!(
+            "A mix of old and new blocks in {} cannot be excluded, because faults in quick succession look like one. \
+             Check the file systems after a salvage.",
+            name_list("volume", in_parts)
+        ));
+    }
+    if !with_quorum.is_empty() {
+        losses.push(format!(
+            "The copies of {} on {hosts} may have lagged before they were dropped. A snapshot, an import, a restore \
+             or a rollback from that time may be incomplete.",
+            name_list("volume", with_quorum)
+        ));
+    }
+    losses
 }
 
 /// Returns sentences on the snapshots that may change, and on the clones that inherit from them.
@@ -200,12 +233,36 @@ pub fn lost_disk_losses(map: &ClusterMap, volumes: &BTreeSet<VolumeId>) -> Vec<S
     let in_doubt = Vec::from_iter(affected.iter().filter(|loss| loss.in_doubt > 0).map(|loss| &*loss.volume));
     if !in_doubt.is_empty() {
         let names = name_list("volume", in_doubt);
-        sentences.push(format!("The latest writes to {names} may be missing after a salvage."));
+        sentences.push(format!(
+            "The latest writes to {names} may be missing after a salvage. Old and new blocks may then be mixed, and the \
+             latest snapshots may change."
+        ));
     }
     if !affected.is_empty() {
         sentences.push(format!("A salvage gives up the copies on lost disks for good; {}.", take_back(map)));
     }
     sentences
+}
+
+/// Returns sentences on what a salvage loses in the volume's segments whose copies are all damaged or outdated.
+pub fn damage_losses(map: &ClusterMap, volume: &Volume) -> Vec<String> {
+    let name = &volume.name;
+    let sentence = |is_outdated| match is_outdated {
+        true => format!(
+            "Volume {name} has copies that are older than the cluster map. Later writes are missing after a salvage, \
+             and a copy that was freed reads as zeros. Prefer a backup."
+        ),
+        false => format!(
+            "The damaged parts of volume {name} (1 MiB each) may read as zeros after a salvage; `holdfast events` \
+             lists them."
+        ),
+    };
+
+    let waiting = map
+        .segments_of(volume.id)
+        .filter(|info| map.needs_salvage(info) && map.best_stray_copy(info).is_none());
+    let kinds = BTreeSet::from_iter(waiting.map(|info| map.best_outdated_copy(info).is_some()));
+    kinds.into_iter().map(sentence).collect()
 }
 
 /// Returns sentences on what a salvage loses in the volume's segments that have no copy left.
@@ -255,7 +312,8 @@ fn stale_hosts(map: &ClusterMap, stale: &StaleVolumes) -> String {
 mod tests {
     use super::*;
     use holdfast_cluster::{
-        Command, DiskCommand, HostCommand, NewHost, SingleCommand, UnixSeconds, VolumeCommand, apply,
+        Command, CopyCommand, CopyCondition, CopyReport, DiskCommand, HostCommand, NewHost, SingleCommand,
+        UnixSeconds, VolumeCommand, apply,
     };
     use holdfast_types::{ClusterId, DiskId, DiskIncarnation, KeyHash, LogPosition, Lsn, SegmentCommand};
 
@@ -328,9 +386,37 @@ mod tests {
         }
     }
 
+    /// A case has the volume's GiB and copies, the known reason for mixing, and the expected warnings.
+    #[test]
+    fn a_salvage_from_stale_copies_warns_of_what_the_records_cannot_exclude() {
+        let warnings = ["may be mixed", "cannot be excluded", "may have lagged"];
+        let cases = [
+            (1, 2, None, [false, false, false]),
+            (2, 2, None, [false, true, false]),
+            (2, 2, Some(Mixing::LeftApart), [true, false, false]),
+            (1, 3, None, [false, false, true]),
+        ];
+        for (gib, copies, mixing, expected) in cases {
+            let mut map = cluster(Format::V0_2);
+            let create = VolumeCommand::Create {
+                name: "second".into(),
+                size: gib << 30,
+                copies,
+                pool: "default".into(),
+                created: UnixSeconds(1),
+            };
+            must(&mut map, Command::Volume(create));
+
+            let volume = StaleVolume { mixing, stale_hosts: [HostId(2)].into(), ..StaleVolume::default() };
+            let losses = stale_losses(&map, &StaleVolumes::from([(VolumeId(2), volume)])).concat();
+            assert_eq!(warnings.map(|warning| losses.contains(warning)), expected, "{losses}");
+        }
+    }
+
     #[test]
     fn a_salvage_names_the_writes_and_the_copies_that_lost_disks_take_with_them() {
-        let in_doubt = "The latest writes to volume demo may be missing after a salvage.";
+        let in_doubt = "The latest writes to volume demo may be missing after a salvage. Old and new blocks may then be \
+                        mixed, and the latest snapshots may change.";
         let given_up = "A salvage gives up the copies on lost disks for good; if a failed disk works again, take it back \
                         with `holdfast disk add PATH` on its host.";
         let unconfirmed = "A salvage gives up the copies on lost disks for good; if a failed disk works again, run \
@@ -357,6 +443,27 @@ mod tests {
             }
             assert_eq!(lost_disk_losses(&map, &BTreeSet::from([salvaged])), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn a_salvage_of_damaged_copies_warns_of_zeros() {
+        let mut map = cluster(Format::V0_2);
+        let warns =
+            |map: &ClusterMap| damage_losses(map, &map.volumes[&VolumeId(1)]).concat().contains("1 MiB each");
+
+        let info = map.segments.values().next().cloned().expect("a segment");
+        let last = info.active.tail;
+        for &copy in &info.members {
+            assert!(!warns(&map), "another copy may be good");
+            let report =
+                CopyReport { condition: CopyCondition::Damaged, trimmed: last, last, last_write: Lsn(0) };
+            let epoch = info.active.epoch;
+            must(
+                &mut map,
+                Command::Copy(CopyCommand::Report { segment: info.key, epoch, copy, report: report.into() }),
+            );
+        }
+        assert!(warns(&map));
     }
 
     #[test]

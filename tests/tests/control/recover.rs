@@ -284,6 +284,8 @@ fn copies_that_were_freed_after_the_recovered_map_fail_the_check_and_wait_for_a_
     let report = cluster.check();
     assert!(report["findings"].to_string().contains("may be outdated"), "{report}");
     until("the status names the way out", LIMIT, || problems(&cluster, 1).contains("volume salvage"));
+    let plan = cluster.run(1, "volume salvage demo --dry-run");
+    assert!(plan.contains("reads as zeros"), "{plan}");
 
     cluster.cli(1, &["volume", "salvage", VOLUME, "--yes"]);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");

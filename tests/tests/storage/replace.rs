@@ -467,7 +467,7 @@ fn the_last_of_three_hosts_continues_after_the_operator_declares_two_lost() {
 /// declared both lost, the copy on host 1 must serve all earlier writes.
 #[test]
 fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::with(Options { volume: "2G".into(), ..Options::new(3) });
     let writer = Writer::start(WritePlan::through(&cluster, 1));
     writer.wait_more(1000, LIMIT);
     let report = writer.stop();
@@ -501,7 +501,8 @@ fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served
         "lost disks have no space"
     );
 
-    cluster.cli(1, &["volume", "salvage", VOLUME, "--yes"]);
+    let said = cluster.cli(1, &["volume", "salvage", VOLUME, "--yes"]);
+    assert!(said.contains("Old and new blocks may be mixed"), "{said}");
     // The only surviving copy must serve reads. Writes need two of three copies, so they wait until a disk is
     // added.
     report.verify(cluster.address(3));

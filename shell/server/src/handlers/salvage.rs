@@ -103,7 +103,12 @@ impl Context {
             self.propose_together(commands, on_salvaged).await?;
         }
 
+        // The survivor of a lost quorum may lag by another amount in each segment.
+        let mut uneven = holdfast_cluster::losses(map);
+        uneven.retain(|loss| loss.in_doubt > 0 && loss.segments > 1);
+
         for volume in volumes {
+            done.losses.extend(holdfast_health::damage_losses(map, volume));
             done.losses.extend(holdfast_health::gone_losses(map, volume));
             if let Some(advice) = holdfast_health::awaited_copies_advice(map, volume.id) {
                 done.losses.push(format!("A part of volume {} keeps waiting: {advice}.", volume.name));
@@ -124,7 +129,8 @@ impl Context {
             }
             done.volumes.push(volume.name.clone());
             // A forgotten copy may be older than the volume's other segments, or may have been catching up.
-            if has_stray || stale.get(&volume.id).is_some_and(|it| it.mixing.is_some()) {
+            let has_mixing = stale.get(&volume.id).is_some_and(|it| it.mixing.is_some());
+            if has_stray || has_mixing || uneven.iter().any(|loss| loss.volume == volume.name) {
                 done.mixed.push(volume.name.clone());
             }
         }
