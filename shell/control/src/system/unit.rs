@@ -39,12 +39,43 @@ pub(crate) fn volatile_folder(path: &Path) -> Option<&'static str> {
 
 /// Returns true if `/etc/fstab` has a file system for this folder, and none is mounted there.
 pub(crate) fn awaits_mount(folder: &Path) -> bool {
-    let is_listed_in = |table: &str| {
-        let text = std::fs::read_to_string(table).unwrap_or_default();
-        let rows = text.lines().map(str::trim_start).filter(|row| !row.starts_with('#'));
-        rows.filter_map(|row| row.split_whitespace().nth(1)).any(|place| Path::new(place) == folder)
-    };
-    is_listed_in("/etc/fstab") && !is_listed_in("/proc/self/mounts")
+    MountTables::read().awaits_mount(folder)
+}
+
+/// Returns the folder at or above `path` for which `/etc/fstab` has a file system that is not mounted.
+pub fn missing_mount(path: &Path) -> Option<PathBuf> {
+    MountTables::read().missing_mount(path).map(Path::to_owned)
+}
+
+/// The file systems that should be mounted, and those that are, in the format of fstab(5).
+struct MountTables {
+    wanted: String,
+    mounted: String,
+}
+
+impl MountTables {
+    fn read() -> Self {
+        let read = |table| std::fs::read_to_string(table).unwrap_or_default();
+        Self { wanted: read("/etc/fstab"), mounted: read("/proc/self/mounts") }
+    }
+
+    fn awaits_mount(&self, folder: &Path) -> bool {
+        let is_mounted = |folder: &Path| has_mount_point(&self.mounted, folder);
+        // The kernel lists mount points without links. Resolving comes last, because a mounted share may hang.
+        has_mount_point(&self.wanted, folder)
+            && !is_mounted(folder)
+            && !folder.canonicalize().is_ok_and(|real| is_mounted(&real))
+    }
+
+    fn missing_mount<'a>(&self, path: &'a Path) -> Option<&'a Path> {
+        path.ancestors().filter(|folder| folder.parent().is_some()).find(|folder| self.awaits_mount(folder))
+    }
+}
+
+fn has_mount_point(table: &str, folder: &Path) -> bool {
+    let rows = table.lines().map(str::trim_start).filter(|row| !row.starts_with('#'));
+    let mut places = rows.filter_map(|row| row.split_whitespace().nth(1));
+    places.any(|place| Path::new(&place.replace("\\040", " ")) == folder)
 }
 
 /// Returns the longest part of `path` that exists, without links.
@@ -71,4 +102,27 @@ pub(crate) async fn spawn_job(kind: &str, command: &mut Command) -> io::Result<C
         }
     }
     Ok(child)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_lacks_its_mount_only_below_a_listed_folder_that_is_not_mounted() {
+        let wanted = "/dev/sda1 / ext4\nnas:/a /srv/up nfs\nnas:/b /srv/down/ nfs\n# nas:/c /srv/old nfs\n\
+                      nas:/d /srv/my\\040nas nfs\n";
+        let tables = MountTables { wanted: wanted.into(), mounted: "nas:/a /srv/up nfs4 rw 0 0\n".into() };
+        let cases = [
+            ("/srv/up/backups", None),
+            ("/srv/down", Some("/srv/down")),
+            ("/srv/down/site/backups", Some("/srv/down")),
+            ("/srv/downstairs", None),
+            ("/srv/old", None),
+            ("/srv/my nas/backups", Some("/srv/my nas")),
+        ];
+        for (path, expected) in cases {
+            assert_eq!(tables.missing_mount(Path::new(path)), expected.map(Path::new), "{path}");
+        }
+    }
 }
