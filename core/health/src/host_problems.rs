@@ -165,7 +165,9 @@ impl SpaceHistory {
     pub fn pool_full_at(&self, now: UnixSeconds, map: &ClusterMap, pool: &str) -> Option<UnixSeconds> {
         let (first, then) = self.hours.front().filter(|(first, _)| now.0 >= first.0 + OBSERVED_SECONDS)?;
         let lasting = lasting_free(map);
-        let free_now = |id: &DiskId| map.disks.get(id).filter(|disk| disk.pool == pool).map(|_| lasting[id]);
+        let counts =
+            |id: &DiskId| map.disks.get(id).is_some_and(|disk| disk.pool == pool && disk.is_present());
+        let free_now = |id: &DiskId| counts(id).then(|| lasting[id]);
         let taken =
             then.iter().filter_map(|(id, before)| Some(i128::from(*before) - i128::from(free_now(id)?)));
         let taken = u128::try_from(taken.sum::<i128>()).ok()?;
@@ -287,6 +289,11 @@ mod tests {
         // After 23 hours, 485 GiB are left, which last for 97 more hours.
         let what = &history.problems(UnixSeconds(23 * 3600), &map)[0].summary;
         assert!(what.contains("will be full in 4 days"), "{what}");
+
+        // The free space of a failed disk does not postpone the pool's date.
+        map.disks.insert(DiskId(2), Disk { id: DiskId(2), state: DiskState::Failed, ..disk(900 << 30) });
+        let full_at = history.pool_full_at(UnixSeconds(23 * 3600), &map, "default");
+        assert_eq!(full_at, Some(UnixSeconds((23 + 97) * 3600)));
 
         // The clock jumps a year ahead and back, which discards the history. Sampling must resume at once, so
         // that the disk is reported again seven hours later.
