@@ -9,7 +9,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::process::Command;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Duration of each fault: several times the silence after which a host is dead. The tests sleep for
 /// this long because they expect that nothing happens, so there is no condition to wait for.
@@ -115,14 +115,16 @@ fn a_host_stays_alive_while_nobody_reads_its_log() {
 fn no_traffic_is_relayed_to_a_daemon_that_is_only_late() {
     let mut cluster = Cluster::start(3);
     let relays = |cluster: &Cluster| cluster.metric(2, "holdfast_relays");
-    until("the relays of the first start are closed", LIMIT, || relays(&cluster) == 0.0);
     for _ in 0..5 {
+        until("earlier relays are closed", LIMIT, || relays(&cluster) == 0.0);
+        let began = Instant::now();
         cluster.signal(3, Signal::Stop);
         sleep(Duration::from_millis(600));
         cluster.signal(3, Signal::Cont);
+        // On a busy machine, the pause can become so long that the host counts as dead. Relaying is then correct.
+        let was_dead = began.elapsed() >= Duration::from_millis(900);
         sleep(Duration::from_millis(300));
-        // On a busy machine, the pause can become so long that relaying is correct.
-        assert_in_time(relays(&cluster) == 0.0, "traffic was relayed");
+        assert_in_time(was_dead || relays(&cluster) == 0.0, "traffic was relayed");
     }
 }
 

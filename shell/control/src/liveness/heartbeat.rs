@@ -28,6 +28,9 @@ const FACT_QUEUE_LEN: usize = 1024;
 const SEND_QUEUE_LEN: usize = 2;
 /// Time without an outgoing heartbeat after which a connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which a heartbeat may lack its acknowledgement. If a daemon does not read, its kernel waits 40 ms before it
+/// acknowledges. This is less than the interval of heartbeats, so a broken path shows at the next one.
+const ACK_TIMEOUT: Duration = Duration::from_millis(80);
 /// Time for which a host's reported status stays valid after its last heartbeat.
 const STATUS_TTL: Duration = Duration::from_nanos(holdfast_agent::HEARTBEAT_TIMEOUT.0);
 
@@ -258,14 +261,65 @@ async fn send_beats(
 ) {
     let mut writer = FrameWriter::new(stream);
     let mut before = Delivery::default();
+    let mut acks = AckWatch::default();
     while let Ok(Some(beat)) = timeout(IDLE_TIMEOUT, beats.recv()).await {
-        // Look before sending, when the previous heartbeat has had time to be acknowledged.
+        // Look before sending, when the previous heartbeat has usually been acknowledged.
+        let looked = Instant::now();
         if let Some((tell, now)) = tell.zip(writer.get_ref().delivery()) {
-            tell.sent(now.packets.since(before.packets), now.progressed_since(&before));
+            tell.sent(
+                now.packets.since(before.packets),
+                acks.keeps_up(looked, now.progressed_since(&before)),
+            );
             before = now;
         }
         if writer.queue(Bytes::new(), vec![beat]).is_err() || writer.flush().await.is_err() {
             return;
+        }
+        acks.note_sent(Instant::now());
+    }
+}
+
+/// A watch over the acknowledgements of one connection. A busy sender may send two heartbeats in quick succession, so a
+/// missing acknowledgement counts only once it is overdue.
+#[derive(Default)]
+struct AckWatch {
+    /// The time of the first heartbeat since the peer's kernel was last seen to acknowledge data.
+    awaited_since: Option<Instant>,
+}
+
+impl AckWatch {
+    fn note_sent(&mut self, now: Instant) {
+        self.awaited_since.get_or_insert(now);
+    }
+
+    /// Returns true unless an acknowledgement is overdue. `has_progressed` tells whether one has arrived since the last call.
+    fn keeps_up(&mut self, now: Instant, has_progressed: bool) -> bool {
+        self.awaited_since.take_if(|_| has_progressed);
+        self.awaited_since.is_none_or(|since| now < since + ACK_TIMEOUT)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_heartbeat_counts_as_unacknowledged_only_after_the_kernels_delay() {
+        let began = Instant::now();
+        let mut acks = AckWatch::default();
+        for (ms, has_progressed, expected) in [
+            (0, true, true),
+            // The sender catches up after a pause.
+            (2, false, true),
+            (102, true, true),
+            // The path breaks. Further heartbeats do not extend the wait.
+            (202, false, false),
+            (204, false, false),
+            (304, true, true),
+        ] {
+            let now = began + Duration::from_millis(ms);
+            assert_eq!(acks.keeps_up(now, has_progressed), expected, "at {ms} ms");
+            acks.note_sent(now);
         }
     }
 }
