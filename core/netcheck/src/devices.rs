@@ -57,8 +57,6 @@ struct History {
     steady_since: Time,
     /// The last time at which the device was administratively down.
     seen_down: Option<UnixSeconds>,
-    /// True if a bond has had several members. The kernel forgets a member whose card vanishes.
-    was_redundant: bool,
 }
 
 impl History {
@@ -99,7 +97,6 @@ impl DeviceWatch {
                 history.steady_since = now;
             }
             history.seen_down = (!device.is_up).then_some(clock).or(history.seen_down);
-            history.was_redundant |= device.lower.len() > 1;
             history.device = device;
         }
     }
@@ -184,13 +181,16 @@ impl DeviceWatch {
         let (lost, left): (Vec<_>, Vec<_>) =
             bond.device.lower.iter().partition(|name| self.devices.get(*name).is_none_or(is_lost));
         let left = match left[..] {
-            _ if !has_alarm && (!bond.was_redundant || lost.is_empty() && !is_steady(bond)) => return None,
+            _ if !has_alarm && lost.is_empty() && !is_steady(bond) => return None,
             [] => "no member".into(),
             [last] => format!("only {last}"),
             _ => return None,
         };
-        let lost = if lost.is_empty() { "a member that is gone".into() } else { list("member", lost) };
-        Some(format!("the bond has {left} left; it has lost {lost}"))
+        // The kernel lists no member whose card has vanished, or was not found at boot.
+        Some(match lost.is_empty() {
+            true => format!("the bond has {left} left; any other card is gone, or has not joined it"),
+            false => format!("the bond has {left} left; it has lost {}", list("member", lost)),
+        })
     }
 }
 

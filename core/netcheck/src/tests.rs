@@ -253,21 +253,25 @@ fn a_member_of_a_bond_is_either_lost_or_flapping() {
     assert_eq!(bond_codes(|second| second % 20 < 10), [Code::LinkFlapping]);
 }
 
+/// A new kernel may not find a card, so the daemon never sees the bond whole.
 #[test]
-fn the_alarm_of_a_bond_whose_card_has_vanished_outlasts_a_restart() {
-    let faults = |members: &[&str], has_alarm| {
+fn a_bond_that_begins_with_one_member_is_degraded_and_its_alarm_outlasts_a_restart() {
+    let faults = |members: &[&str], has_alarm, seconds| {
         let mut watch = DeviceWatch::default();
         let link = Device { is_working: true, ..Device::default() };
         let lower = members.iter().map(|name| (*name).into()).collect();
         let bond = ("bond0".into(), Device { kind: DeviceKind::Bond, lower, ..link.clone() });
         let links = members.iter().map(|name| ((*name).into(), link.clone()));
-        watch.observe(Time(0), UnixSeconds(0), links.chain([bond]).collect());
+        let devices = BTreeMap::from_iter(links.chain([bond]));
+        for second in [0, seconds] {
+            watch.observe(Time(Duration::from_secs(second).0), UnixSeconds(second), devices.clone());
+        }
         watch.faults(&[(Scope::Storage, "bond0")], &[], |_| has_alarm).len()
     };
-    assert_eq!(
-        [faults(&["eth0"], true), faults(&["eth0"], false), faults(&["eth0", "eth1"], true)],
-        [1, 0, 0]
-    );
+    assert_eq!(faults(&["eth0"], true, 0), 1);
+    assert_eq!(faults(&["eth0"], false, 10), 0, "the second member may still be joining");
+    assert_eq!(faults(&["eth0"], false, 15), 1);
+    assert_eq!(faults(&["eth0", "eth1"], true, 15), 0);
 }
 
 #[test]
