@@ -66,6 +66,8 @@ struct State {
     touched: BTreeSet<String>,
     /// The last error of each tap that is not connected.
     failing: BTreeMap<String, io::ErrorKind>,
+    /// The ports whose taps somebody else has deleted.
+    deleted: BTreeSet<String>,
     /// True from the first use of Open vSwitch until its database is seen without Holdfast's ports.
     uses_open_vswitch: bool,
 }
@@ -79,6 +81,11 @@ impl Bridges {
     /// Returns the frames that a tap's filter had dropped at the last reconciliation.
     pub fn drops(&self, tap: &str) -> Drops {
         self.drops.borrow().get(tap).cloned().unwrap_or_default()
+    }
+
+    /// Returns the taps that somebody else has deleted. Reconciliation cannot replace them, because QEMU must open a new one.
+    pub async fn deleted_taps(&self) -> BTreeSet<String> {
+        self.state.lock().await.deleted.clone()
     }
 
     /// Connects a tap, or changes its port. Creates a missing tap for `group`, or else for this process's user.
@@ -124,6 +131,7 @@ impl Bridges {
         let mut state = self.state.lock().await;
         state.ports.remove(name);
         state.failing.remove(name);
+        state.deleted.remove(name);
         links::delete(name).await?;
         links::delete(&Relay::of(name).inner).await?;
         state.filters.remove(name).await;
@@ -228,6 +236,11 @@ impl State {
 
     async fn repair(&mut self, name: &str, survey: &Survey) -> io::Result<()> {
         let Some(port) = self.ports.get(name) else { return Ok(()) };
+        match survey.link(name) {
+            Some(_) => self.deleted.remove(name),
+            None => self.deleted.insert(name.into()),
+        };
+
         let result = ports::repair(port, survey, &mut self.filters).await;
         match &result {
             Ok(()) => drop(self.failing.remove(name)),

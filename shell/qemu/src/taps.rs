@@ -23,6 +23,24 @@ impl Processes {
         Ok(())
     }
 
+    /// Marks each interface whose tap was deleted as pending, so that the agent replaces its adapter. Returns true if there
+    /// is such an interface.
+    pub async fn mark_deleted_taps(&self) -> bool {
+        let deleted = self.bridges().deleted_taps().await;
+        let is_lost = |it: &&LaunchInterface| {
+            !it.is_unplugging && it.port().is_some_and(|port| deleted.contains(&port.name))
+        };
+
+        let mut has_marked = false;
+        for process in self.all() {
+            for interface in process.launch().interfaces.iter().filter(is_lost) {
+                process.mark_pending(interface.slot);
+                has_marked = true;
+            }
+        }
+        has_marked
+    }
+
     /// Removes the taps of interfaces that are no longer in use.
     pub(crate) async fn remove_taps(&self, interfaces: &[LaunchInterface]) -> io::Result<()> {
         for port in interfaces.iter().filter_map(LaunchInterface::port) {

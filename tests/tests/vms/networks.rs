@@ -98,6 +98,12 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm
         make_bridge(&cluster, web);
         wait_reached(&cluster, "web", "db");
 
+        // A guest whose tap is deleted gets its adapter anew.
+        let tap = devices(&cluster, db, "hft");
+        cluster.namespaces().ip(db, &["link", "delete", &tap[0]]);
+        until("the tap is back", LIMIT, || devices(&cluster, db, "hft") == tap);
+        wait_reached(&cluster, "web", "db");
+
         assert!(
             cluster.refused(1, &["network", "rm", "lan", "--yes"]).contains("is used by virtual machine")
         );

@@ -30,6 +30,11 @@ pub async fn maintain_bridges(shared: Arc<Shared>, vms: Arc<LocalVms>) -> anyhow
         if vms.bridges.reconcile(&format!("holdfast {}", map.cluster), &needed).await {
             vms.changed.notify_one();
         }
+        if let Some(driver) = vms.driver.get()
+            && driver.processes.mark_deleted_taps().await
+        {
+            vms.changed.notify_one();
+        }
         logged = log_drops(&shared, &vms, logged);
         tokio::select! {
             changed = maps.wait_for(|newer| newer.networks != map.networks) => drop(changed?),
