@@ -188,7 +188,10 @@ fn kind(image: &images::Image) -> String {
 
 fn hardware(template: &images::Template) -> [(&'static str, String); 6] {
     let settings = &template.settings;
-    let disks = template.disks.iter().map(|it| format!("{} ({})", show(it.size), output::api_name(&it.bus)));
+    let disks = template.disks.iter().map(|it| {
+        let limits = it.limits_text().map(|limits| format!(", {limits}")).unwrap_or_default();
+        format!("{} ({}{limits})", show(it.size), output::api_name(&it.bus))
+    });
     let networks =
         template.interfaces.iter().map(|it| format!("{} ({})", it.network, output::api_name(&it.model)));
     let login =

@@ -3,6 +3,7 @@ import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-ru
 import { settingFacts } from "../actions/vm-settings.js";
 import { ActionMenu, Creations } from "../shared/action.js";
 import { bytes } from "../shared/format.js";
+import { limitsText } from "../shared/load.js";
 import { Age, NotFound, State } from "../shared/parts.js";
 import { all, one } from "../shared/store.js";
 import { Table } from "../shared/table.js";
@@ -25,7 +26,7 @@ const SummaryTab = ({ image }) => (_jsxs(_Fragment, { children: [_jsxs("div", { 
                         ["Created", _jsx(Age, { at: image.created_ms })],
                     ] })] }), (image.kind === "iso" || image.inserted_in.length > 0) && _jsx(UsedBy, { title: "VMs that have it in a CD-ROM drive", names: image.inserted_in }), (image.kind === "disk" || image.vms.length > 0) && _jsx(UsedBy, { title: "VMs created from it", names: image.vms })] }));
 const HardwareTab = ({ of }) => (_jsxs("div", { class: "cards settings", children: [_jsx(Card, { title: "Devices", of: [
-                ["Disks", of.disks.map((disk) => `${bytes(disk.size)} (${disk.bus})`).join(", ")],
+                ["Disks", of.disks.map((disk) => `${bytes(disk.size)} (${[disk.bus, limitsText(disk)].filter(Boolean).join(", at most ")})`).join(", ")],
                 ["Networks", of.interfaces.map((it) => `${it.network} (${it.model})`).join(", ")],
             ] }), _jsx(Card, { title: "Settings", of: settingFacts(of) })] }));
 export function ImagePage({ name }) {

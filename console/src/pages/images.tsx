@@ -2,6 +2,7 @@
 import { settingFacts } from "../actions/vm-settings.js";
 import { ActionMenu, Creations } from "../shared/action.js";
 import { bytes } from "../shared/format.js";
+import { limitsText } from "../shared/load.js";
 import { Age, NotFound, State } from "../shared/parts.js";
 import { all, one } from "../shared/store.js";
 import { Table } from "../shared/table.js";
@@ -45,7 +46,7 @@ const SummaryTab = ({ image }: { image: Image }) => (
 const HardwareTab = ({ of }: { of: Template }) => (
   <div class="cards settings">
     <Card title="Devices" of={[
-      ["Disks", of.disks.map((disk) => `${bytes(disk.size)} (${disk.bus})`).join(", ")],
+      ["Disks", of.disks.map((disk) => `${bytes(disk.size)} (${[disk.bus, limitsText(disk)].filter(Boolean).join(", at most ")})`).join(", ")],
       ["Networks", of.interfaces.map((it) => `${it.network} (${it.model})`).join(", ")],
     ]} />
     <Card title="Settings" of={settingFacts(of)} />

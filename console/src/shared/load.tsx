@@ -22,7 +22,7 @@ export function useCurrent<T>(path: string | undefined): T | undefined {
 export const Unknown = () => <span class="dim" title="There is no current figure">unknown</span>;
 
 /** Describes the limits of a disk. The text is empty if it has none. */
-export function limitsText({ iops_limit, bandwidth_limit, pending_limits }: VmDisk) {
+export function limitsText({ iops_limit, bandwidth_limit, pending_limits }: Pick<VmDisk, "iops_limit" | "bandwidth_limit" | "pending_limits">) {
   const limits = [iops_limit && `${iops_limit} IOPS`, bandwidth_limit && `${bytes(bandwidth_limit)}/s`].filter(Boolean).join(" and ");
   return pending_limits ? `${limits || "none"} (not in effect yet)` : limits;
 }

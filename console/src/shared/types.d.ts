@@ -844,7 +844,7 @@ export type TaskState = "running" | "done" | "failed";
 export type Template = { boot: (BootDevice)[]; cdroms: (string)[]; cores_per_socket?: number; cpu?: string; cpus: number; disks: (TemplateDisk)[]; freeze?: boolean; high_availability: boolean; interfaces: (TemplateInterface)[]; memory: number; passes_on_login: boolean; physical_block_size?: number; priority: number; secure_boot?: boolean; tpm?: boolean; uefi: boolean; windows: boolean; };
 
 /** A disk of a template. */
-export type TemplateDisk = { bus: DiskBus; read_only: boolean; size: number; volume: string; };
+export type TemplateDisk = { bandwidth_limit?: number | null; bus: DiskBus; iops_limit?: number | null; read_only: boolean; size: number; volume: string; };
 
 /** A network interface of a template. It has no MAC address, because each virtual machine gets its own. */
 export type TemplateInterface = { model: InterfaceModel; network: string; };

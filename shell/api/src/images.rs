@@ -75,6 +75,19 @@ pub struct TemplateDisk {
     pub size: u64,
     pub bus: DiskBus,
     pub read_only: bool,
+    /// Limit on requests per second; null if there is none.
+    #[serde(default)]
+    pub iops_limit: Option<u64>,
+    /// Limit on bytes per second; null if there is none.
+    #[serde(default)]
+    pub bandwidth_limit: Option<u64>,
+}
+
+impl TemplateDisk {
+    /// Describes the limits, such as `at most 500 IOPS`. Returns `None` if the disk has none.
+    pub fn limits_text(&self) -> Option<String> {
+        crate::vms::limits_text(self.iops_limit, self.bandwidth_limit)
+    }
 }
 
 /// A network interface of a template. It has no MAC address, because each virtual machine gets its own.

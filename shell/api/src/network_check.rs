@@ -64,7 +64,7 @@ impl HostNetworks {
 pub struct NetworkResult {
     /// The outcome of the check.
     pub state: NetworkState,
-    /// The code of the fault, if there is one.
+    /// The code of the fault, if there is one. It is `host-down` if that is why the network is untested.
     pub code: Option<Code>,
 }
 

@@ -179,16 +179,19 @@ pub struct VmDisk {
 impl VmDisk {
     /// Describes the limits, such as `at most 500 IOPS`. Returns `None` if the disk has none, and none is being removed.
     pub fn limits_text(&self) -> Option<String> {
-        let iops = self.iops_limit.map(|limit| format!("{limit} IOPS"));
-        let bandwidth = self.bandwidth_limit.map(|limit| format!("{}/s", crate::size::show(limit)));
-        let limits = Vec::from_iter(iops.into_iter().chain(bandwidth)).join(" and ");
-        match (limits.is_empty(), self.pending_limits) {
-            (true, false) => None,
-            (true, true) => Some("no limit (not in effect yet)".into()),
-            (false, false) => Some(format!("at most {limits}")),
-            (false, true) => Some(format!("at most {limits} (not in effect yet)")),
+        let limits = limits_text(self.iops_limit, self.bandwidth_limit);
+        match self.pending_limits {
+            true => Some(format!("{} (not in effect yet)", limits.as_deref().unwrap_or("no limit"))),
+            false => limits,
         }
     }
+}
+
+pub(crate) fn limits_text(iops: Option<u64>, bandwidth: Option<u64>) -> Option<String> {
+    let iops = iops.map(|limit| format!("{limit} IOPS"));
+    let bandwidth = bandwidth.map(|limit| format!("{}/s", crate::size::show(limit)));
+    let limits = Vec::from_iter(iops.into_iter().chain(bandwidth)).join(" and ");
+    (!limits.is_empty()).then(|| format!("at most {limits}"))
 }
 
 /// A network interface of a virtual machine.

@@ -52,6 +52,7 @@ fn vms_from_a_template_share_its_hardware_and_nothing_of_its_identity() {
         ),
     );
     cluster.run(1, "vm disk add base --size 8M");
+    cluster.run(1, "vm disk set base base-2 --iops-limit 500");
     // The UEFI variables begin their volume, and the TPM's state ends it.
     for volume in ["base-2", "base-uefi"] {
         mark(&cluster, volume, 1);
@@ -60,6 +61,7 @@ fn vms_from_a_template_share_its_hardware_and_nothing_of_its_identity() {
     cluster.run(1, "image add gold --from-vm base");
     assert_eq!(cluster.json(1, &["vm", "snapshot", "ls", "base"])["items"], json!([]));
     assert_eq!(marks(&cluster, "image-gold-uefi"), [1, 0]);
+    assert!(cluster.run(1, "image show gold").contains("(virtio, at most 500 IOPS)"));
     assert!(cluster.refused(1, &["volume", "rm", "image-gold-2", "--yes"]).contains("image gold"));
 
     // Each VM has its own tags and user-data. A missing file creates none of them.

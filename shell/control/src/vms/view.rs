@@ -409,6 +409,8 @@ fn template(map: &ClusterMap, template: &holdfast_cluster::Template) -> Template
             size: volume.size,
             bus: part.bus,
             read_only: part.read_only,
+            iops_limit: Some(part.limits.iops).filter(|limit| *limit > 0),
+            bandwidth_limit: Some(part.limits.bandwidth).filter(|limit| *limit > 0),
         })
     };
     let interface = |it: &Interface| TemplateInterface { network: it.network.clone(), model: it.model };
