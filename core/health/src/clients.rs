@@ -184,7 +184,12 @@ fn describe(map: &ClusterMap, code: Code, host: Option<HostId>, vms: &[&Vm]) -> 
         may_fail_over && needs_confirmation(map, host_id, vm)
     };
     if !vms.iter().copied().any(awaits_confirmation) {
-        return problem(code, subject, format!("{names} {is} waiting for {host}"));
+        let has = if vms.len() == 1 { "has" } else { "have" };
+        let what = match vms.iter().any(|vm| vm.spec.settings.high_availability) {
+            true => format!("{names} ran on {host}, and {has} not restarted elsewhere yet"),
+            false => format!("{names} {is} waiting for {host}"),
+        };
+        return problem(code, subject, what);
     }
 
     let what = format!("{names} {is} waiting for {host}, or for an operator");

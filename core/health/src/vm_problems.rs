@@ -229,18 +229,40 @@ mod tests {
     }
 
     /// Returns the problems of a VM that has a process on a host in this state.
-    fn codes_of(vm: &Vm, state: holdfast_cluster::HostState) -> Vec<Code> {
+    fn problems_of(vm: &Vm, state: holdfast_cluster::HostState, high_availability: bool) -> Vec<Problem> {
         let run = holdfast_cluster::VmRun::default();
         let new =
             holdfast_cluster::NewHost { name: "n".into(), address: "a".into(), key: Default::default() };
         let mut map = ClusterMap::default();
-        map.hosts.insert(run.host, Host { state, ..Host::new(run.host, new) });
+        // In so small a cluster, a failover needs the operator's confirmation.
+        map.hosts.insert(
+            run.host,
+            Host { state, is_confirmed_off: high_availability, ..Host::new(run.host, new) },
+        );
         let mut vm = Vm { run: Some(run), ..vm.clone() };
-        vm.settings_mut().high_availability = false;
+        vm.settings_mut().high_availability = high_availability;
         map.vms.insert(vm.id, vm.into());
 
-        let found = crate::problems(&crate::HealthFacts::from_map(&map, run.host));
-        found.iter().map(|problem| problem.code).filter(|code| *code != Code::HostDown).collect()
+        let mut found = crate::problems(&crate::HealthFacts::from_map(&map, run.host));
+        found.retain(|problem| problem.code != Code::HostDown);
+        found
+    }
+
+    fn codes_of(vm: &Vm, state: holdfast_cluster::HostState) -> Vec<Code> {
+        problems_of(vm, state, false).iter().map(|problem| problem.code).collect()
+    }
+
+    #[test]
+    fn only_a_vm_without_high_availability_is_said_to_wait_for_its_dead_host() {
+        let vm = Vm { name: "web".into(), wanted: DesiredState::Running, ..Vm::default() };
+        for (high_availability, expected) in [
+            (false, "virtual machine web is waiting for n"),
+            (true, "virtual machine web ran on n, and has not restarted elsewhere yet"),
+        ] {
+            let found = problems_of(&vm, holdfast_cluster::HostState::Down, high_availability);
+            let down = found.iter().find(|problem| problem.code == Code::VmDown);
+            assert_eq!(down.map(|problem| problem.summary.as_str()), Some(expected), "{found:?}");
+        }
     }
 
     #[test]

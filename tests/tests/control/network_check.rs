@@ -11,7 +11,7 @@ use std::time::Instant;
 #[test]
 fn each_network_fault_is_one_alarm_that_names_its_host_and_device() {
     isolated(|| {
-        let cluster = three_hosts();
+        let mut cluster = three_hosts();
         let _switches = cluster.add_guest_networks();
 
         let began = Instant::now();
@@ -44,5 +44,10 @@ fn each_network_fault_is_one_alarm_that_names_its_host_and_device() {
         let taps = |host| on_host(host, "ip tuntap list").matches("hfp-").count();
         cluster.cli(1, &["network", "rm", "edge", "--yes"]);
         until("the probe tap of a deleted network is gone", LIMIT, || (1..=3).all(|host| taps(host) == 2));
+
+        cluster.kill(2);
+        until("the table says that the host is down", LIMIT, || {
+            cluster.network_check()["hosts"][1]["storage"]["code"] == "host-down"
+        });
     });
 }

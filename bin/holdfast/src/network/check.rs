@@ -75,7 +75,10 @@ fn text(check: &NetworkCheck) -> String {
         ),
         (NetworkState::Missing, "missing: the host lacks the bridge; `holdfast network show NAME` says why."),
     ];
-    parts.extend(notes.into_iter().filter(|(state, _)| check.has(*state)).map(|(_, note)| note.into()));
+    let is_shown = |state: NetworkState| {
+        check.hosts.iter().flat_map(HostNetworks::results).any(|it| *it == state.into())
+    };
+    parts.extend(notes.into_iter().filter(|(state, _)| is_shown(*state)).map(|(_, note)| note.into()));
 
     parts.extend(check.faults.iter().map(|fault| {
         let [summary, advice] = [&fault.summary, &fault.advice].map(|text| output::printable(text));

@@ -8,7 +8,7 @@ use crate::rpc::peers::REPORT_TIMEOUT;
 use crate::vms::LocalVms;
 use crate::{Shared, unix_ms, unix_seconds, view};
 use holdfast_alarm::{Alarm, Code, Problem};
-use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkState};
+use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkResult, NetworkState};
 use holdfast_bridges::probes::{HostProbes, ProbedNetwork, Situation};
 use holdfast_cluster::{ClusterMap, Host, HostState, Network};
 use holdfast_net::{Authority, pin};
@@ -238,6 +238,10 @@ pub(crate) fn table(shared: &Shared, findings: &Findings) -> NetworkCheck {
     let judge = findings.network_check.judge();
     let result = |member, scope, is_missing| match judge.cell(member, scope) {
         CellState::Faulty(code) => code.into(),
+        // The state is no fault of the network, and keeps the check incomplete.
+        _ if !map.is_responsive(member) => {
+            NetworkResult { state: NetworkState::Untested, code: Some(Code::HostDown) }
+        }
         _ if is_missing => NetworkState::Missing.into(),
         CellState::Sound => NetworkState::Ok.into(),
         CellState::Checking => NetworkState::Checking.into(),
