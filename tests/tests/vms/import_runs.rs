@@ -89,10 +89,15 @@ fn the_last_run_of_a_warm_import_copies_only_the_newest_changes() {
     assert!(said.contains("awaits last run") && !said.contains("code"), "{said}");
     let unfinished = cluster.vm("shop");
     assert_eq!(unfinished["state"], "unfinished");
-    for command in ["vm start shop", "vm set shop --cpus 2", "vm snapshot create shop early"] {
+    cluster.run(1, &format!("backup target add {}", cluster.folder().join("backups").display()));
+    for command in
+        ["vm start shop", "vm set shop --cpus 2", "vm snapshot create shop early", "backup create vm:shop"]
+    {
         let refusal = cluster.refused(1, &Vec::from_iter(command.split(' ')));
         assert!(refusal.contains("is unfinished"), "{command}: {refusal}");
     }
+    let tasks = cluster.run(1, "--json task ls");
+    assert!(!tasks.contains("its disks lack data"), "a failed task would delay the next backup: {tasks}");
     let export = format!("nbd://{}/shop", cluster.address(1));
     assert!(run("qemu-io", &["-f", "raw", "-c", "write 0 4k", &export]).is_err());
 
@@ -208,6 +213,8 @@ fn a_copy_continues_after_the_death_of_its_daemon() {
     let recorded = wait_for("the map has a checkpoint", LIMIT, || {
         site.cluster.vm("erp")["imported_bytes"].as_i64().filter(|bytes| *bytes >= 24 << 20)
     });
+    let said = site.cluster.run(1, "host maintenance on 1 --dry-run");
+    assert!(said.contains("Stopping the host interrupts task"), "{said}");
 
     site.cluster.kill(1);
     site.esxi.break_line();

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::maintenance::{MAINTAIN, MAINTENANCE, Maintenance, SetMaintenance, VmRelocation};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, HostCommand, PlacementCommand, Vm};
+use holdfast_cluster::{ClusterMap, Command, HostCommand, PlacementCommand, TaskWork, Vm};
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::migration::{PlannedMigration, evacuation, has_just_failed};
 use holdfast_director::outage::{has_majority_without, volumes_blocked_without};
@@ -70,6 +70,7 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
     let mut warnings =
         Vec::from_iter(staying_off.values().map(|warning| format!("Virtual machine {warning}.")));
     warnings.extend(warnings_for_maintenance(map, host, unix_seconds()));
+    warnings.extend(running_imports(map, host));
 
     Maintenance {
         host: host.0,
@@ -86,6 +87,15 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
         stop_loses_majority: !has_majority_without(map, voters, host),
         warnings,
     }
+}
+
+/// Returns a warning for each import of VMs or of an image that runs on `host`. Maintenance does not move it.
+fn running_imports(map: &ClusterMap, host: HostId) -> impl Iterator<Item = String> {
+    map.tasks
+        .values()
+        .filter(move |task| task.host == host && task.ended.is_none())
+        .filter(|task| matches!(task.work, TaskWork::Import { .. } | TaskWork::CreateImage))
+        .map(|task| format!("Stopping the host interrupts task {}: {}.", task.id.0, task.description))
 }
 
 impl Context {
