@@ -183,10 +183,11 @@ impl Shape {
                 let variant = variants.get(number as usize);
                 variant.ok_or_else(|| format!("variant {number} of {name} is new"))?.skip(bytes)
             }
-            Shape::Growing(name, record) => {
-                let length = take_varint(bytes)?;
-                record.check(take(bytes, length)?).map_err(|fault| format!("in {name}, {fault}"))
-            }
+            Shape::Growing(name, record) => match take_varint(bytes)? {
+                // A record without bytes is read as zeros.
+                0 => Ok(()),
+                length => record.check(take(bytes, length)?).map_err(|fault| format!("in {name}, {fault}")),
+            },
         }
     }
 
