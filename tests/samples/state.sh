@@ -66,6 +66,11 @@ populate() {
     holdfast vm create "db-$1" --disk 4M --memory 256M --uefi --tpm --no-ha --overcommit
     holdfast vm snapshot create "web-$1" installed
     holdfast rule add "rule-$1" --together "web-$1,db-$1"
+    holdfast rule add "tagged-$1" --apart --tags prod
+    holdfast vm disk set "web-$1" "web-$1" --iops-limit 100 --bandwidth-limit 10M
+    holdfast image add "template-$1" --from-vm "web-$1"
+    holdfast host set sample --failure-domain "rack-$1"
+    holdfast login-policy set --totp required
     holdfast user add "user-$1" --role operator --tag prod --password-file password
     holdfast api-token create "token-$1" --days 30
     holdfast join-token create
