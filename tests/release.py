@@ -24,6 +24,8 @@ MARK = "<!-- ./x release writes the rest of this page. -->\n"
 # All paths except the documents, and the corpus that the fuzzers renew.
 CODE = [".", ":!*.md", ":!docs/*.png", f":!{RUNS}", ":!tests/fuzz/corpus/*.tar.gz"]
 PROGRESS_SECONDS = 60
+# The options that shorten a check, and leave its goals alone.
+SHORTENING = re.compile(r"(?:--(?:minutes|histories|vms|kept) \d+ ?)+")
 CI = "the machine of CI"
 # The checks that search with a simulator, and the processor seconds that their runs must add up to.
 SEARCHES = {"seeds": 3 * 3600, "histories": 3600}
@@ -94,9 +96,14 @@ class Results:
         runs = self.current(check)
         if not runs:
             return "not run"
-        # Only a run that began after a failure makes up for it. `./x seeds` first repeats the failed seeds.
-        newest = max((run["began"] for run in runs if run["passed"]), default=0)
-        if any(not run["passed"] and run["began"] + run["seconds"] > newest for run in runs):
+        # Only a run that began after a failure makes up for it, and only if it is no shorter. `./x seeds` first repeats the
+        # failed seeds.
+        def is_made_up_for(failure):
+            commands = failure["command"], " ".join(self.checks[check])
+            later = (run for run in runs if run["passed"] and run["began"] >= failure["began"] + failure["seconds"])
+            return any(check in SEARCHES or run["command"] in commands for run in later)
+
+        if not all(run["passed"] or is_made_up_for(run) for run in runs):
             return "failed"
         if check not in SEARCHES:
             return "passed"
@@ -104,6 +111,13 @@ class Results:
         if any(not run["passed"] and "FAILED seed " not in " ".join(run["figures"]) for run in runs):
             return "failed"
         return "unfinished" if self.totals(check)[2] < SEARCHES[check] else "passed"
+
+    def has_passed_in_full(self, check, runs):
+        return check in SEARCHES or any(run["check"] == check and run["passed"] and run["command"] == " ".join(self.checks[check]) for run in runs)
+
+    def describe(self, check):
+        verdict = self.verdict(check)
+        return "passed, shortened" if verdict == "passed" and not self.has_passed_in_full(check, self.current(check)) else verdict
 
     def page(self):
         table, figures, counted = [], [], []
@@ -113,7 +127,7 @@ class Results:
             commits = ", ".join(dict.fromkeys(run["commit"] for run in runs))
             minutes = f"{sum(run['seconds'] for run in runs) / 60:.0f}" if runs and runs[-1]["machine"] != CI else ""
             failures = sum(run["check"] == check and not run["passed"] for run in self.runs) or ""
-            shown = verdict if verdict == "passed" else f"**{verdict}**"
+            shown = self.describe(check) if verdict == "passed" else f"**{verdict}**"
             command = runs[-1]["command"] if runs else " ".join(self.checks[check])
             table.append(f"| {check} | `./x {command}` | {shown} | {commits} | {minutes} | {failures} |")
             lines = runs[-1]["figures"] if runs else []
@@ -177,7 +191,8 @@ def changed_code(commit):
     return (git("diff", "--name-only", commit, "--", *CODE) or git("ls-files", "--others", "--exclude-standard", "--", *CODE)).splitlines()
 
 
-def run_check(check, arguments, folder):
+def run_check(check, arguments, options, folder):
+    arguments = arguments + options
     commit, began = head(), time.time()
     if changed := changed_code(commit):
         fail(f"a result must belong to a commit, but {changed[0]} is not committed")
@@ -195,6 +210,8 @@ def run_check(check, arguments, folder):
             print(f"  {(time.time() - began) / 60:.0f} min  {last.strip()[:100]}", flush=True)
     if -process.returncode in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         raise KeyboardInterrupt
+    if process.returncode == 2 and options:
+        fail(f"{check} has refused its options, so nothing was recorded; see {log}", 2)
     if process.returncode == 0 and (changed := changed_code(commit)):
         fail(f"{changed[0]} changed while {check} ran, so its result was not recorded")
     figures = FIGURE.findall(log.read_text(errors="replace").replace(f"{Path.cwd()}/", ""))
@@ -206,10 +223,10 @@ def run_check(check, arguments, folder):
 
 
 def run_in_ci(arguments, commit):
-    """Returns the record of a run of the check `tests` that CI has passed."""
+    """Returns the record of a run of the check `tests` that CI has passed. It makes up for no failure on that commit."""
     commit = git("rev-parse", "--short=9", "--verify", "--end-of-options", f"{commit}^{{commit}}")
     return {"check": "tests", "command": " ".join(arguments), "commit": commit, "passed": True,
-            "began": round(time.time(), 3), "seconds": 0, "machine": CI, "figures": ["passed in CI"]}
+            "began": int(git("log", "-1", "--format=%ct", commit)), "seconds": 0, "machine": CI, "figures": ["passed in CI"]}
 
 
 def main():
@@ -223,21 +240,23 @@ def main():
     words = sys.argv[4:]
     end = words.index("--") if "--" in words else len(words)
     given, options = parser.parse_intermixed_args(words[:end]), words[end + 1:]
-    if options and len(given.names) != 1:
-        parser.error("options after -- need the name of one check")
+    if options and (len(given.names) != 1 or not SHORTENING.fullmatch(" ".join(options))):
+        parser.error("only one check takes options after --, and only --minutes, --histories, --vms or --kept, with a number")
     checks, folder = all_checks(suites, fuzzers), target / "verification"
     for name in set(given.names) - set(checks):
         fail(f"there is no check '{name}'; the checks are {', '.join(checks)}", 2)
     folder.mkdir(parents=True, exist_ok=True)
     names = given.names or checks
     results = record(checks, folder, [run_in_ci(checks["tests"], given.ci)] if given.ci else [])
+    if options and not results.has_passed_in_full(given.names[0], results.runs):
+        fail(f"{given.names[0]} has never passed in full, so it cannot be shortened", 2)
     for check in [] if given.status or given.ci else names:
         is_due = results.verdict(check) != "passed" or given.again
         while is_due:
-            results = record(checks, folder, [run_check(check, checks[check] + options, folder)])
+            results = record(checks, folder, [run_check(check, checks[check], options, folder)])
             is_due = results.verdict(check) == "unfinished"
     for check in names:
-        print(f"{check:14}{results.verdict(check)}")
+        print(f"{check:14}{results.describe(check)}")
     return any(results.verdict(check) != "passed" for check in names)
 
 

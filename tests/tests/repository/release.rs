@@ -3,6 +3,8 @@
 use std::process::Command;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/release.py");
+/// A shell function that runs the script, whatever its result is.
+const RELEASE: &str = r#"release() { python3 -B "$0" target upgrade '' "$@" || :; }"#;
 /// An `x` that records its calls. Each search counts as two hours, of the three that the seeds need.
 const SETUP: &str = r#"
     git init -q; git config user.name test; git config user.email test@localhost; git config commit.gpgsign false
@@ -40,15 +42,23 @@ fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it(
         (fix("Affects: dney"), all, true),
         (fix("No trailer"), all, true),
         // A run in CI counts until a commit affects it.
-        (fix("Affects: tests") + "; python3 -B \"$0\" target upgrade '' --ci HEAD", "", true),
-        (fix("Affects: tests") + "; python3 -B \"$0\" target upgrade '' --ci HEAD^ || :", "test", true),
+        (fix("Affects: tests") + "; release --ci HEAD", "", true),
+        (fix("Affects: tests") + "; release --ci HEAD^", "test", true),
+        // A shortened run counts, but neither it nor CI makes up for a failure.
+        (fix("Affects: incident") + "; release incident -- --minutes 1", "", true),
+        (
+            fix("Affects: tests") + "; FAILS=test release; release --ci HEAD; release tests -- --minutes 1",
+            "test",
+            true,
+        ),
+        (fix("Affects: incident") + "; release incident -- --help", "incident", true),
         // Nothing runs until an uncommitted change is reverted.
         (fix("Affects: deny") + "; echo >>code", "", false),
         ("git checkout -q code".into(), "deny", true),
         // Work on the next version must leave the page of the released one alone.
         (fix("Affects: deny") + "; echo '## Unreleased' >CHANGELOG.md; export FAILS=deny", "deny", false),
     ] {
-        let line = format!("{before}\n: >target/calls; python3 -B \"$0\" target upgrade ''");
+        let line = format!("{RELEASE}\n{before}\n: >target/calls; python3 -B \"$0\" target upgrade ''");
         let output = Command::new("sh").args(["-ec", &line, SCRIPT]).current_dir(&folder).output();
         let output = output.expect("a shell runs");
         assert_eq!(read("target/calls").trim().replace('\n', " "), calls, "{before}: {output:?}");
