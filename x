@@ -95,7 +95,7 @@ Development:
   bench guard      compare the benchmark with and without a guard (about 15 minutes)
   package          build the Debian package, and add it to a signed apt repository, with the provider and the collection
     --repository D   the repository's folder (default: target/package/repository)
-    --key KEY        the GnuPG key that signs it (default: "Holdfast repository", which is created if you have none)
+    --key KEY        the GnuPG key that signs it (default: its earlier key, or "Holdfast repository", which is created if needed)
     --quick          pack the tests' build, which is slow and has no address randomisation, into target/package/quick
   provider         build the provider for Terraform and OpenTofu, and install it for this account
   deny             check the dependencies' licences, and look for security advisories (needs the internet)
@@ -103,7 +103,7 @@ Development:
     --status         only list the checks with their results
     --again          also run those that have passed
     --ci COMMIT      record that CI has passed the check `tests` on this commit
-    -- OPTIONS       give these options to the one check, as in ./x release soak -- --minutes 20
+    -- OPTIONS       shorten one check that has passed in full before, as in ./x release soak -- --minutes 20
   dependencies     only install the Debian packages that the tests need; no command starts or enables their services
 
 Suites, which CI does not run:

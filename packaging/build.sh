@@ -106,10 +106,11 @@ for program in "${PROGRAMS[@]}"; do
     strip --strip-debug -o "$tree/usr/bin/$program" "$release/$program"
 done
 install -m 644 packaging/*.{service,socket,slice} "$tree/usr/lib/systemd/system/"
-install -D -t "$tree/usr/lib/holdfast" packaging/{remove-devices,update}
+install -D -t "$tree/usr/lib/holdfast" packaging/{refuse-downgrade,remove-devices,update}
 install -m 644 packaging/60-holdfast.rules "$tree/usr/lib/udev/rules.d/"
 install -m 644 -D packaging/needrestart.conf "$tree/etc/needrestart/conf.d/holdfast.conf"
-echo /etc/needrestart/conf.d/holdfast.conf >"$tree/DEBIAN/conffiles"
+install -m 644 -D packaging/apt.conf "$tree/etc/apt/apt.conf.d/60holdfast"
+printf '%s\n' /etc/apt/apt.conf.d/60holdfast /etc/needrestart/conf.d/holdfast.conf >"$tree/DEBIAN/conffiles"
 "$release/holdfast" completions bash >"$tree/usr/share/bash-completion/completions/holdfast"
 "$release/holdfast" completions zsh >"$tree/usr/share/zsh/vendor-completions/_holdfast"
 "$release/holdfast" completions fish >"$tree/usr/share/fish/vendor_completions.d/holdfast.fish"
@@ -133,6 +134,7 @@ sed -e "s|@VERSION@|$version|; s|@ARCHITECTURE@|$architecture|; s|@MAINTAINER@|$
 
 mkdir -p "$out"
 package=$out/holdfast_${version}_$architecture.deb
-rm -f "$out"/holdfast_*.deb
+# The package of another version stays, because a host may have to go back to it.
+rm -f "$out/holdfast_${version%%[~+]*}"[_~+]*.deb
 dpkg-deb --root-owner-group -Z"${PACKAGE_COMPRESSION:-xz}" --build "$tree" "$package" >/dev/null
 echo "$package"

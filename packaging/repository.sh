@@ -3,6 +3,7 @@
 #
 # usage: repository.sh FOLDER KEY FILE...
 # KEY names a secret key in the caller's GnuPG keyring. Each FILE is a Debian package, or an archive for `downloads/`.
+# Without a FILE, the script only checks that the key fits the repository.
 #
 # The repository has the flat format (https://wiki.debian.org/DebianRepository/Format). It keeps earlier files, so that a
 # host can go back to an earlier version. It does not expire, because its builder may make no package for years.
@@ -21,13 +22,16 @@ fingerprints() { awk -F : '/^(pub|sec):/ { is_primary = 1 } /^fpr:/ && is_primar
 # Signs the file $1, and writes it with its signature to $2.
 sign() { gpg --quiet --local-user "$fingerprint" --digest-algo SHA512 --clearsign --output "$2" "$1" || fail "gpg cannot sign with the key $fingerprint"; }
 
-fingerprint=$(gpg --with-colons --list-secret-keys -- "$key" 2>/dev/null | fingerprints) || fail "GnuPG has no secret key '$key'; gpg --list-secret-keys shows the keys"
+fingerprint=$(gpg --with-colons --list-secret-keys -- "$key" 2>/dev/null | fingerprints) ||
+    fail "GnuPG has no secret key '$key'. Import it, or name another one with --key; gpg --list-secret-keys shows the keys"
 [ "$(wc -l <<<"$fingerprint")" = 1 ] || fail "several secret keys match '$key'; give the fingerprint of one"
 if [ -e "$folder/holdfast.asc" ]; then
     earlier=$(gpg --with-colons --show-keys "$folder/holdfast.asc" | fingerprints) || fail "$folder/holdfast.asc is no key"
     [ "$earlier" = "$fingerprint" ] || fail "$folder is signed with the key $earlier, and its hosts would refuse the key $fingerprint. \
 Use the earlier key. If that is lost, delete holdfast.asc there, and give each host the new one"
 fi
+
+[ $# -gt 0 ] || exit 0
 
 # The new state is prepared apart, so a failure leaves the repository as it was.
 mkdir -p "$work"/{pool,downloads}
@@ -37,6 +41,23 @@ done
 for file; do
     if [[ $file = *.deb ]]; then part=pool; else part=downloads; fi
     cp --remove-destination -- "$file" "$work/$part/"
+done
+
+# Hosts install the highest version. If that is none of the given packages, an update would succeed without them.
+declare -A highest=() highest_file=()
+for package in "$work"/pool/*.deb; do
+    name=pool/${package##*/}
+    # shellcheck disable=SC2016 # dpkg-deb expands this
+    fields=$(dpkg-deb --show --showformat '${Package} ${Version}' "$package" 2>/dev/null) || fail "$folder/$name is no complete package; delete it"
+    if dpkg --compare-versions "${fields#* }" gt "${highest[${fields% *}]:-}"; then
+        highest[${fields% *}]=${fields#* }
+        highest_file[${fields% *}]=$name
+    fi
+done
+for file; do
+    [[ $file = *.deb ]] || continue
+    name=${highest_file[$(dpkg-deb --field "$file" Package)]}
+    [ ! -L "$work/$name" ] || fail "hosts would install $folder/$name instead of ${file##*/}, because its version is higher. Delete it, or raise the version"
 done
 
 (

@@ -123,6 +123,13 @@ offer_newer_holdfast() {
     sed -i '/^Version:/s/$/+1/' "$work/next/DEBIAN/control"
     pack holdfast
 }
+refuses_version_0_1() {
+    dpkg-deb -R "$package" "$work/old"
+    sed -i 's/^Version:.*/Version: 0.1.0/' "$work/old/DEBIAN/control"
+    dpkg-deb -Znone -b "$work/old" "$root/var/tmp/holdfast_0.1.0_amd64.deb" && rm -r "$work/old" &&
+        { apt inside install --allow-downgrades /var/tmp/holdfast_0.1.0_amd64.deb 2>&1 || true; } | grep 'could not start on this host' &&
+        not has_versions 0.1.0 holdfast
+}
 update() { inside timeout 900 holdfast cluster update --yes "$@"; }
 update_stops_with() { not update "${@:2}" && update --status | grep "has stopped: .*$1"; }
 # Succeeds if the update's status has all these fields.
@@ -251,6 +258,7 @@ test_release() {
     check "the daemon answers" until_it_does inside holdfast status
     check "the guard has started with it" until_it_does inside holdfast guard changes /etc/passwd
     check "the guard finds nothing on a fresh host" inside holdfast guard check
+    check "apt refuses a version that could not read the cluster's formats" refuses_version_0_1
     check "a volume is made" inside holdfast volume create demo --size 64M --copies 1
     head -c $WRITTEN_BYTES /dev/urandom >"$root/var/tmp/written"
     check "it is written" inside nbdcopy /var/tmp/written nbd://127.0.0.1/demo

@@ -67,11 +67,20 @@ make_package() {
         shift
     done
 
-    # A wrong key must show before the long build.
+    [ $profile = release ] || [ -z "$repository" ] || bad "a quick package must not reach real hosts, so it has a repository of its own"
+    [ $profile = release ] || repository=$(target_dir)/package/quick/repository
+    repository=${repository:-$(target_dir)/package/repository}
+
     # shellcheck disable=SC2086 # a list of words
     install_packages $REPOSITORY_PACKAGES zip ansible-core
-    [ -n "$key" ] || { create_own_key; key="=$OWN_KEY"; }
-    gpg --list-secret-keys -- "$key" >/dev/null 2>&1 || bad "GnuPG has no secret key '$key'; gpg --list-secret-keys shows the keys"
+    if [ -z "$key" ] && [ -e "$repository/holdfast.asc" ]; then
+        key=$(gpg --with-colons --show-keys "$repository/holdfast.asc" | awk -F : '/^fpr:/ && !count++ { print $10 }')
+    elif [ -z "$key" ]; then
+        create_own_key
+        key="=$OWN_KEY"
+    fi
+    # A wrong key must show before the long build.
+    packaging/repository.sh "$repository" "$key"
 
     build_package $profile
     say "The package is $package."
@@ -81,5 +90,5 @@ make_package() {
     build_provider
     pack_provider release "$archives"
     pack_collection "$archives"
-    packaging/repository.sh "${repository:-${package%/*}/repository}" "$key" "$package" "$archives"/*
+    packaging/repository.sh "$repository" "$key" "$package" "$archives"/*
 }
