@@ -44,7 +44,7 @@ pub(crate) fn awaits_mount(folder: &Path) -> bool {
 
 /// Returns the folder at or above `path` for which `/etc/fstab` has a file system that is not mounted.
 pub fn missing_mount(path: &Path) -> Option<PathBuf> {
-    MountTables::read().missing_mount(path).map(Path::to_owned)
+    MountTables::read().missing_mount(path)
 }
 
 /// The file systems that should be mounted, and those that are, in the format of fstab(5).
@@ -60,22 +60,37 @@ impl MountTables {
     }
 
     fn awaits_mount(&self, folder: &Path) -> bool {
-        let is_mounted = |folder: &Path| has_mount_point(&self.mounted, folder);
-        // The kernel lists mount points without links. Resolving comes last, because a mounted share may hang.
-        has_mount_point(&self.wanted, folder)
+        let is_mounted = |folder: &Path| mount_points(&self.mounted).any(|it| it == folder);
+        mount_points(&self.wanted).any(|it| it == folder)
             && !is_mounted(folder)
-            && !folder.canonicalize().is_ok_and(|real| is_mounted(&real))
+            && !is_mounted(&resolved(folder))
     }
 
-    fn missing_mount<'a>(&self, path: &'a Path) -> Option<&'a Path> {
-        path.ancestors().filter(|folder| folder.parent().is_some()).find(|folder| self.awaits_mount(folder))
+    fn missing_mount(&self, path: &Path) -> Option<PathBuf> {
+        let path = resolved(path);
+        let mounted = Vec::from_iter(mount_points(&self.mounted));
+        let nearest = mounted.iter().filter(|folder| path.starts_with(folder)).max();
+
+        // The kernel lists mount points without links. Only the others are resolved, because a mounted share may hang.
+        let mut unmounted =
+            mount_points(&self.wanted).filter(|it| it.parent().is_some() && !mounted.contains(it));
+        unmounted.find(|folder| {
+            let folder = resolved(folder);
+            path.starts_with(&folder) && nearest.is_none_or(|nearest| !nearest.starts_with(&folder))
+        })
     }
 }
 
-fn has_mount_point(table: &str, folder: &Path) -> bool {
+fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
     let rows = table.lines().map(str::trim_start).filter(|row| !row.starts_with('#'));
-    let mut places = rows.filter_map(|row| row.split_whitespace().nth(1));
-    places.any(|place| Path::new(&place.replace("\\040", " ")) == folder)
+    let places = rows.filter_map(|row| row.split_whitespace().nth(1)).filter(|place| place.starts_with('/'));
+    places.map(|place| place.replace("\\040", " ").into())
+}
+
+/// Returns the path without the links in its existing part.
+fn resolved(path: &Path) -> PathBuf {
+    let resolve = |part: &Path| Some(part.canonicalize().ok()?.join(path.strip_prefix(part).ok()?));
+    path.ancestors().find_map(resolve).unwrap_or_else(|| path.to_owned())
 }
 
 /// Returns the longest part of `path` that exists, without links.
@@ -122,7 +137,27 @@ mod tests {
             ("/srv/my nas/backups", Some("/srv/my nas")),
         ];
         for (path, expected) in cases {
-            assert_eq!(tables.missing_mount(Path::new(path)), expected.map(Path::new), "{path}");
+            assert_eq!(tables.missing_mount(Path::new(path)), expected.map(PathBuf::from), "{path}");
+        }
+    }
+
+    #[test]
+    fn a_link_hides_no_missing_mount_and_a_mount_below_one_is_enough() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let at = |name: &str| resolved(folder.path()).join(name);
+        std::fs::create_dir_all(at("nas/inner")).expect("the folder can be written");
+        std::os::unix::fs::symlink("nas", at("link")).expect("the folder can be written");
+        let row = |name| format!("nas:/a {} nfs\n", at(name).display());
+
+        for (wanted, mounted, path, is_missing) in [
+            ("nas", "other", "link/backups", true),
+            ("link", "other", "nas/backups", true),
+            ("nas", "other", "nas/inner/../backups", true),
+            ("link", "nas", "link/backups", false),
+            ("nas", "nas/inner", "nas/inner/backups", false),
+        ] {
+            let tables = MountTables { wanted: row(wanted), mounted: row(mounted) };
+            assert_eq!(tables.missing_mount(&at(path)), is_missing.then(|| at(wanted)), "{wanted} {path}");
         }
     }
 }
