@@ -168,6 +168,8 @@ pub static PLACES: &[Place] = &[
     runs("/etc/apt/apt.conf /etc/apt/apt.conf.d/*", Parsed(lines::apt), "apt runs a command, or installs unsigned packages").names(Apt),
     runs("/etc/apt/sources.list /etc/apt/sources.list.d/*.{list,sources}", Lines(lines::trusts_unsigned_source), "apt installs unsigned packages"),
     runs("/etc/apt/trusted.gpg /etc/apt/trusted.gpg.d/*.{gpg,asc}", Content, "apt trusts this key for every source"),
+    // These keys count only for the sources that name them. Holdfast's own repository has one.
+    runs("/etc/apt/keyrings/*.asc", Text, ""),
     runs("/etc/dpkg/dpkg.cfg /etc/dpkg/dpkg.cfg.d/* ~/.dpkg.cfg", Keywords(&["invoke", "status-logger"]), "dpkg runs a command as root"),
     runs("/etc/needrestart/needrestart.conf /etc/needrestart/conf.d/*.conf", Lines(lines::runs_needrestart_code), "needrestart runs Perl code as root after apt"),
 
