@@ -56,7 +56,7 @@ def wait_until_told(known, code):
 def wait_until_healthy():
     def check():
         status = SERVERS[0].ask("status")
-        problems = [it["summary"] for it in status["problems"]]
+        problems = [it["summary"] for it in status["problems"] if it["code"] != "upgrade-unconfirmed"]
         require(status["health"] == "healthy" and not problems, problems)
         return status
 

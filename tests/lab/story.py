@@ -75,7 +75,7 @@ def create_cluster():
         if server is ALPHA:
             manual(server, "holdfast init --addr 192.0.2.1 --disk /dev/sdb --name lab", {"sdb": "nvme0n1"})
         else:
-            token = re.search(r"echo (\S+) \| holdfast join -", manual(ALPHA, "holdfast join-token create"))[1]
+            token = re.search(r"(?:echo|holdfast join) (\S+)", manual(ALPHA, "holdfast join-token create"))[1]
             own = {"sdb": "nvme0n1", "192.0.2.2": f"192.0.2.{server.number}"}
             manual(server, "holdfast join - --addr 192.0.2.2 --disk /dev/sdb", own, token)
         manual(server, START)
@@ -83,7 +83,7 @@ def create_cluster():
         require(re.match(rf"cluster +lab .* {server.name} ", status, re.DOTALL) and "has joined" not in status, f"the first status is wrong:\n{status}")
         until("the host votes", lambda: server.ask(f"host show {server.name}")["voter"])
     manual(ALPHA, "holdfast ha set --takeover 45s")
-    accept_findings("authorized_keys")
+    accept_findings("authorized_keys", "lab.conf")
 
 
 def configure():

@@ -13,8 +13,6 @@ PASSWORD = "unrelated walrus gravel orchid"
 FENCE_AGENT = "/mnt/lab/fence-agents/fence_mpath --action=on --key={} --devices=/dev/dm-0"
 # Holds what the last release has said about the pilot's objects.
 RECORD = Path("pilot.json")
-# The lab may take longer than this alarm waits for the confirmation.
-PENDING = {"upgrade-unconfirmed"}
 
 
 def versions():
@@ -30,11 +28,11 @@ def require_version(server, version):
 
 def objects(server):
     """Returns what identifies the pilot's objects, as this server tells it."""
-    def each(command, *fields):
-        return sorted([it[field] for field in fields] for it in server.ask(command))
+    def each(command, field):
+        return [it[field] for it in server.ask(command)]
 
     return {
-        "snapshots": each("vm snapshot ls web", "name", "created_ms"),
+        "snapshots": [[it["name"], it["created_ms"]] for it in server.ask("vm snapshot ls web")["items"] if it["kind"] == "manual"],
         "backups": each("backup ls", "id"),
         "policies": each("backup policy ls", "name"),
         "users": each("user ls", "name"),
@@ -136,7 +134,6 @@ def upgrade():
     require("confirm-upgrade" in said, said)
     manual(ALPHA, "holdfast vm snapshot create web before-update", {"before-update": "after-update"})
     manual(ALPHA, "holdfast backup create web")
-    return PENDING
 
 
 def downgrade():
@@ -159,7 +156,7 @@ def downgrade():
 
     update_all({server: int(server is host) for server in (ALPHA, BETA, GAMMA)})
     check_pilot()
-    return PENDING | {"guard-overruled"}
+    return {"guard-overruled"}
 
 
 def confirm():
@@ -168,6 +165,8 @@ def confirm():
     print(manual(ALPHA, "holdfast cluster confirm-upgrade", {"upgrade": "upgrade --yes"}))
     ALPHA.run("holdfast vm disk set web web --iops-limit 1000")
     manual(ALPHA, "holdfast vm migrate web")
+    said = refusal(lambda: manual(BETA, "apt install holdfast=VERSION", {"VERSION": versions()[0]}, "y\n"))
+    require("could not start on this host" in said, said)
     check_pilot()
 
     record = json.loads(RECORD.read_text())
@@ -179,7 +178,6 @@ def confirm():
 
     print(f"  figure: after an upgrade, a downgrade and the confirmation, the guest had verified its {last_block(ALPHA, 'web')[1]} writes without a boot, "
           f"and the holder of the reservation had {GAMMA.run('wc -l <writer.log').strip()} writes without an error", flush=True)
-    return PENDING
 
 
 STORY = [install_last_release, configure, run_pilot, upgrade, downgrade, confirm]
