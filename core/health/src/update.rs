@@ -6,6 +6,7 @@ use holdfast_alarm::{Alarm, Code, Health, Problem, Severity, Subject};
 use holdfast_cluster::{ClusterMap, FormatSupport, UpdatePhase, UpdateStep, Upgrade};
 use holdfast_director::update::Delay;
 use holdfast_types::HostId;
+use holdfast_types::text::name_some;
 
 /// The warnings that a bad kernel or QEMU can cause in a cluster that still counts as healthy.
 const REGRESSIONS: &[Code] = &[
@@ -117,24 +118,28 @@ pub(crate) fn stopped(map: &ClusterMap) -> Option<Problem> {
     Some(if is_away { Problem { severity: Severity::Critical, ..problem } } else { problem })
 }
 
-/// Returns the reminder to confirm an upgrade that every host has received.
+/// Returns the reminder to finish an upgrade.
 pub(crate) fn unconfirmed(map: &ClusterMap, heard: &BTreeMap<HostId, FormatSupport>) -> Option<Problem> {
-    if map.upgrade(heard) != Upgrade::Ready {
-        return None;
+    let problem = |what| Problem::new(Code::UpgradeUnconfirmed, Subject::cluster(), what);
+    match map.upgrade(heard) {
+        Upgrade::Ready => Some(problem(format!(
+            "every host has the new version, but the upgrade is not confirmed; \
+             `holdfast cluster confirm-upgrade --dry-run` lists the {} features that wait for it",
+            map.format.missing_abilities().count()
+        ))),
+        Upgrade::Waiting { earlier, .. } if !earlier.is_empty() => {
+            let hosts = name_some(earlier.iter().map(|host| map.host_name(*host)), 5);
+            let advice = "run `holdfast cluster update`; it leaves out a package that `apt-mark hold` holds";
+            Some(problem(format!("an earlier version of Holdfast still runs on {hosts}")).advice(advice))
+        }
+        Upgrade::Waiting { .. } | Upgrade::Confirmed => None,
     }
-
-    let mut what = String::from("every host has the new version, but the upgrade is not confirmed");
-    let abilities = Vec::from_iter(map.format.missing_abilities());
-    if !abilities.is_empty() {
-        what += &format!(", so the cluster still lacks: {}", abilities.join(", "));
-    }
-    Some(Problem::new(Code::UpgradeUnconfirmed, Subject::cluster(), what))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_cluster::{Host, NewHost, UnixSeconds, UpdateTurn};
+    use holdfast_cluster::{Format, Host, HostState, NewHost, UnixSeconds, UpdateTurn};
 
     fn problem(code: Code) -> Problem {
         Problem::new(code, Subject::cluster(), String::new())
@@ -155,6 +160,21 @@ mod tests {
             map.alarms.get_or_insert_default().make_mut().alarms.insert(id, alarm.into());
         }
         assert_eq!(delays(&map), [false, false, false, true, true, false]);
+    }
+
+    #[test]
+    fn the_reminder_of_an_upgrade_is_short_and_names_the_hosts_that_lag() {
+        let mut map = ClusterMap::default();
+        let id = HostId(1);
+        let new = NewHost { name: "n1".into(), address: String::new(), key: Default::default() };
+        map.hosts.insert(id, Host { state: HostState::Up, ..Host::new(id, new) });
+        let summary = |latest| {
+            let heard = [(id, FormatSupport { daemon: map.hosts[&id].incarnation, latest })];
+            unconfirmed(&map, &heard.into()).expect("the upgrade is not finished").summary
+        };
+
+        assert!(summary(Format::FIRST).ends_with("still runs on n1"));
+        assert!(summary(Format::KNOWN).len() < 200);
     }
 
     #[test]

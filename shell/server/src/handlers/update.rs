@@ -20,8 +20,8 @@ use std::ops::RangeInclusive;
 /// The allowed timeouts for a reboot, in seconds. They also limit how long the rebuild of a dead host's copies is delayed.
 const BOOT_SECONDS: RangeInclusive<u64> = 60..=4 * 3600;
 const NAMED_HOSTS: usize = 10;
-const CONFIRM_NEXT: &str = "every host has the new version of Holdfast; run `holdfast cluster confirm-upgrade` once \
-    you no longer want to go back";
+const CONFIRM_NEXT: &str = "nothing is left but your confirmation, because every host has the new version of Holdfast; \
+    run `holdfast cluster confirm-upgrade` once you no longer want to go back";
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
