@@ -280,12 +280,15 @@ impl History {
     ) -> Option<Action> {
         let has_disk_error = self.disk_error.is_some_and(|at| now.since(at) < RECOVERED_AFTER);
         let is_thaw_overdue = self.freeze.is_overdue() && map.format >= Format::V0_2;
+        let is_disconnected =
+            process.launch.interfaces.iter().any(|it| it.is_unplugging) && map.format >= Format::V0_2;
         let stall = case
             .is_unresponsive
             .then_some(VmStall::Unresponsive)
             .or(has_disk_error.then_some(VmStall::DiskError))
             .or(process.is_tpm_stalled.then_some(VmStall::Tpm))
-            .or(is_thaw_overdue.then_some(VmStall::ThawOverdue));
+            .or(is_thaw_overdue.then_some(VmStall::ThawOverdue))
+            .or(is_disconnected.then_some(VmStall::Disconnected));
         let is_current = case.reports_stalls() && case.life?.is_alive();
         let may_report = is_current && !case.is_cut_off;
         (may_report && stall != vm.stall).then_some(Action::ReportStall(stall))

@@ -10,7 +10,8 @@ use holdfast_agent::{Action, Agent, HostFeatures, LocalProcess, Outcome, Outgoin
 use holdfast_cluster::{ClusterMap, Command, DesiredState, Interface, VmCommand, VmExitKind, VmStall};
 use holdfast_director::migration;
 use holdfast_types::{HostId, VmId};
-use holdfast_vm::{Lifecycle, PauseReason};
+use holdfast_vm::{LaunchInterface, Lifecycle, PauseReason};
+use std::sync::Arc;
 
 const HOST: HostId = HostId(2);
 const VM: VmId = VmId(1);
@@ -144,6 +145,23 @@ fn a_guest_with_a_full_disk_is_reported_once_retried_and_gets_its_clock_set() {
     );
     host.processes[0].life = Lifecycle::Running;
     assert_eq!(host.run(25..60, Outcome::Done), [(25, Action::SetClock), (29, Action::ReportStall(None))]);
+}
+
+#[test]
+fn an_adapter_without_a_backend_is_reported_until_the_guest_releases_it() {
+    let mut host = Host::new();
+    let reports = |host: &mut Host, seconds| {
+        let steps = host.run(seconds, Outcome::TimedOut).into_iter();
+        Vec::from_iter(steps.filter(|(_, action)| matches!(action, Action::ReportStall(_))).map(|it| it.1))
+    };
+
+    let lost = LaunchInterface { is_unplugging: true, ..LaunchInterface::default() };
+    Arc::make_mut(&mut host.processes[0].launch).interfaces.push(lost);
+    assert_eq!(reports(&mut host, 10..20).first(), Some(&Action::ReportStall(Some(VmStall::Disconnected))));
+
+    Arc::make_mut(&mut host.processes[0].launch).interfaces.pop();
+    host.map.vms.get_mut(&VM).expect("it exists").make_mut().stall = Some(VmStall::Disconnected);
+    assert_eq!(reports(&mut host, 100..110).first(), Some(&Action::ReportStall(None)));
 }
 
 #[test]

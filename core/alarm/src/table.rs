@@ -109,7 +109,8 @@ codes! {
     HostStopped = "host-stopped", Info after 0 s, Degraded {
         title: "A host is stopped",
         impact: "The host was stopped on request. Its copies are unavailable until its daemon runs again.",
-        advice: "start its daemon when the host is ready",
+        advice: "start its daemon when the host is ready; if it does not start, `journalctl -u holdfast` on that host \
+            says why",
         explains: [HOST_EFFECTS],
     }
     HostRemoved = "host-removed", Info after 300 s, Healthy {
@@ -671,6 +672,12 @@ codes! {
             confirms it.",
         advice: "check qemu-guest-agent and its freeze hooks in the guest; `holdfast vm reset VM` ends the \
             freeze like a power cut",
+    }
+    // Most guests release their adapter within seconds, and then get a new one.
+    VmDisconnected = "vm-disconnected", Warning after 30 s, Healthy {
+        title: "A guest has lost a network",
+        impact: "The interface passes no frames. Holdfast replaces its adapter as soon as the guest releases it.",
+        advice: "`holdfast vm migrate VM` or `holdfast vm restart VM` connects it again",
     }
     VmShutdownWaiting = "vm-shutdown-waiting", Warning after 600 s, Healthy {
         title: "A guest has not obeyed a request to shut down",

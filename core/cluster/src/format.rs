@@ -46,7 +46,7 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "snapshots that wait for slow disks"),
     (Format::V0_2, "fast checks of empty space"),
     (Format::V0_2, "the preparation of imported guests"),
-    (Format::V0_2, "the alarm for file systems that stay frozen"),
+    (Format::V0_2, "the alarms for file systems that stay frozen, and for guests that lose a tap"),
     (Format::V0_2, "the display of encrypted and locked disks"),
     (Format::V0_2, "alarms and refusals before copies fill a journal"),
     (Format::V0_2, "rules that select by tag, changes of networks, and the error codes of tasks"),

@@ -293,7 +293,7 @@ pub fn check_can_leave(vm: &Vm) -> Result<(), String> {
             Err("a disk error has paused it, and its pvscsi disks cannot migrate until that error is gone"
                 .into())
         }
-        Some(VmStall::DiskError | VmStall::ThawOverdue) | None => Ok(()),
+        Some(VmStall::DiskError | VmStall::ThawOverdue | VmStall::Disconnected) | None => Ok(()),
     }
 }
 

@@ -98,6 +98,9 @@ fn stall(map: &ClusterMap, vm: &Vm) -> Option<Problem> {
             Code::VmThawOverdue,
             format!("virtual machine {name} has not confirmed the thaw of its file systems"),
         ),
+        VmStall::Disconnected => {
+            (Code::VmDisconnected, format!("an interface of virtual machine {name} has lost its tap"))
+        }
         VmStall::DiskError => (Code::VmPaused, format!("virtual machine {name} is paused by a disk error")),
     };
     if !map.is_responsive(host) {

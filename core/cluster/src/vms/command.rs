@@ -85,7 +85,9 @@ impl VmCommand {
                 Handling::once(change.format())
             }
             Self::Change { change, .. } => Handling::idempotent(change.format()),
-            Self::Stalled { stall: Some(VmStall::ThawOverdue), .. } => Handling::idempotent(Format::V0_2),
+            Self::Stalled { stall: Some(VmStall::ThawOverdue | VmStall::Disconnected), .. } => {
+                Handling::idempotent(Format::V0_2)
+            }
             Self::StopAndDelete { .. } | Self::DetachAndDelete { .. } | Self::KeepDevice { .. } => {
                 Handling::once(Format::V0_2)
             }

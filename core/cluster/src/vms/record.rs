@@ -169,7 +169,7 @@ pub struct LabelChange {
     pub note: Option<String>,
 }
 
-/// The reason why a guest makes no progress although its process exists.
+/// The reason why a guest makes no progress, or is cut off, although its process exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VmStall {
     /// QEMU does not answer on its monitor.
@@ -180,6 +180,8 @@ pub enum VmStall {
     Tpm,
     /// The guest has not confirmed a thaw in time, so its file systems may still be frozen.
     ThawOverdue,
+    /// An adapter has lost its backend, and cannot be replaced until the guest releases it.
+    Disconnected,
 }
 
 impl Vm {

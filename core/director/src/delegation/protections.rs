@@ -37,6 +37,7 @@ pub fn check_acknowledgement(rights: &Rights, code: Code) -> Result<(), Denial> 
         Code::VmCrashing
             | Code::VmDown
             | Code::VmForcedOff
+            | Code::VmDisconnected
             | Code::VmFrozen
             | Code::VmPaused
             | Code::VmPending

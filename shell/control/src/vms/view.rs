@@ -150,6 +150,7 @@ fn wait_text(map: &ClusterMap, graph: &StartGraph, vm: &holdfast_cluster::Vm) ->
         let what = match (other.start_order.ready, other.start_order.ready_delay_seconds) {
             _ if graph.is_waiting(other) => "waits itself".into(),
             _ if !runs => "does not run yet".into(),
+            _ if other.stall == Some(VmStall::Disconnected) => "has lost a network".into(),
             _ if other.stall.is_some() => "stands still".into(),
             _ if other.is_restarting => "restarts".into(),
             (Readiness::Agent, 0) => "its guest agent has not answered".into(),
@@ -260,6 +261,9 @@ fn state(
         None | Some(ProcessState::Starting) => (VmState::Starting, last_failure(map, vm)),
         Some(ProcessState::Running) if vm.stall == Some(VmStall::ThawOverdue) => {
             (VmState::Running, Some("its file systems may still be frozen".into()))
+        }
+        Some(ProcessState::Running) if vm.stall == Some(VmStall::Disconnected) && vm.migration.is_none() => {
+            (VmState::Running, Some("an interface has lost its tap; migrate or restart the VM".into()))
         }
         Some(ProcessState::Running) => (
             VmState::Running,
