@@ -75,7 +75,13 @@ def check_pilot():
 
 def update_all(installed):
     """Runs an update, which must install this many packages on each server."""
-    print(manual(ALPHA, "holdfast cluster update", {"update": "update --yes 2>&1"}))
+    # The update can take longer than a single command may.
+    ALPHA.run("rm -f update.exit")
+    manual(ALPHA, "holdfast cluster update", {"holdfast": "(code=0; holdfast", "update": "update --yes || code=$?; echo $code >update.exit) >update.log 2>&1 </dev/null &"})
+    code = until("the update ends", lambda: ALPHA.run("cat update.exit"), 1800)
+    print(ALPHA.run("cat update.log"))
+    require(code == "0\n", f"the update has ended with the exit code {code}")
+
     status = ALPHA.ask("cluster update --status")
     found = {it["name"]: (it["state"], it["installed"]) for it in status["hosts"]}
     require(found == {server.name: ("done", count) for server, count in installed.items()}, status)

@@ -1,7 +1,7 @@
 //! The problems for which an update waits, those that it excuses, and its own (docs/decisions/0140).
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::{format, string::String, vec::Vec};
+use alloc::{format, vec::Vec};
 use holdfast_alarm::{Alarm, Code, Health, Problem, Severity, Subject};
 use holdfast_cluster::{ClusterMap, FormatSupport, UpdatePhase, UpdateStep, Upgrade};
 use holdfast_director::update::Delay;
@@ -139,6 +139,7 @@ pub(crate) fn unconfirmed(map: &ClusterMap, heard: &BTreeMap<HostId, FormatSuppo
 #[cfg(test)]
 mod tests {
     use super::*;
+    use alloc::string::String;
     use holdfast_cluster::{Format, Host, HostState, NewHost, UnixSeconds, UpdateTurn};
 
     fn problem(code: Code) -> Problem {
