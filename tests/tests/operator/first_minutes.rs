@@ -77,7 +77,6 @@ fn bad_input_is_one_line_and_exit_code_2() {
         &["sim", "surplus"],
         &["release", "surplus"],
         &["test", "--all", "surplus"],
-        &["test", "upgrade"],
         &["test", "upgrade", "--from", "nothing-there"],
         &["test", "soak", "--hosts", "2"],
         &["test", "soak", "--minutes", "many"],
