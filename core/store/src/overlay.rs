@@ -3,7 +3,8 @@
 //! order.
 //!
 //! A snapshot's boundary starts a new layer in each extent that is written afterwards. Writeback takes one layer
-//! at a time, oldest first, so every state that a snapshot needs passes through the extent.
+//! at a time, oldest first, so every state that a snapshot needs passes through the extent. Within a layer, a later
+//! record replaces an earlier one's blocks. The earlier record then counts as settled, although its blocks are not in place.
 
 use alloc::collections::{BTreeMap, btree_map::Entry};
 use alloc::vec::Vec;
@@ -51,8 +52,10 @@ impl OverlayBlock {
 /// The changes to one extent between two boundaries.
 #[derive(Debug, Default)]
 pub(crate) struct Layer {
-    /// LSN of the boundary before this layer, or zero.
+    /// LSN after which this layer begins. It is that of the boundary before it, or zero, unless it follows a closed layer.
     starts_after: Lsn,
+    /// True if no further record may enter this layer.
+    is_closed: bool,
     /// Lower bound of the LSNs of all records that entered this layer, including those that were replaced since.
     pub first: Lsn,
     /// LSN of the last record that entered this layer, or zero once a page says that it is applied.
@@ -98,10 +101,19 @@ impl Overlay {
     /// the record's changes.
     pub(crate) fn open_layer(&mut self, extent: ExtentIndex, lsn: Lsn, boundary: Lsn) {
         let layers = &mut self.extents.entry(extent.0).or_default().layers;
-        match layers.last_mut().filter(|top| top.starts_after >= boundary) {
-            Some(top) => top.last = lsn,
-            None => layers.push(Layer { starts_after: boundary, first: lsn, last: lsn, ..Layer::default() }),
-        }
+        let starts_after = match layers.last_mut() {
+            Some(top) if top.is_closed => Lsn(lsn.0 - 1),
+            Some(top) if top.starts_after >= boundary => return top.last = lsn,
+            _ => boundary,
+        };
+        layers.push(Layer { starts_after, first: lsn, last: lsn, ..Layer::default() });
+    }
+
+    /// Keeps later records from replacing the present states. The committed records then settle only once each block that
+    /// they have changed is overwritten in place, and has left its version.
+    pub(crate) fn close_layers(&mut self) {
+        let tops = self.extents.values_mut().filter_map(|part| part.layers.last_mut());
+        tops.for_each(|top| top.is_closed = true);
     }
 
     /// Adds a block's state unless its layer has a newer one. Returns true if the state was added.

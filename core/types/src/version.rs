@@ -68,8 +68,8 @@ pub enum SnapshotOp {
     /// LSN at which this resync began. The comparison has skipped the blocks that the records up to `after` change,
     /// so the learner must write those back first. Answer: `Resumed`.
     Resume { base: Lsn, after: Lsn, boundaries: Vec<Boundary> },
-    /// Lists the first group of versions from position `from`, after all records up to `after` have been
-    /// written back. Answer: `Listed`.
+    /// Lists the first group of versions from position `from`. A listing begins at zero, where it waits until all records up
+    /// to `after` have left their versions. Each version ends at its last kept snapshot. Answer: `Listed`.
     List { from: u32, after: Lsn },
     /// Finds the versions that the copy lacks. With `verify`, damaged ones count too. Answer: `Versions`.
     Missing { versions: Vec<Version>, verify: bool },

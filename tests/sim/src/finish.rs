@@ -53,6 +53,10 @@ impl World {
         self.run_for(WRITTEN_BACK_WITHIN)?;
         self.check_that_disks_settle()?;
 
+        if !is_idle && self.has_outgrown_small_disks() {
+            return self.check_history();
+        }
+
         let may_be_filled = self.options.wide && self.options.faults.contains(&crate::FaultKind::Snapshots);
         let may_wait = !is_idle && may_be_filled && self.has_full_disk();
         self.watch.waited_for_space += u64::from(may_wait);

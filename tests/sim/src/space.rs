@@ -19,8 +19,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// Capacity of a disk in extents when `--small-disks` is set. Clients write to more extents than this, so
-/// disks fill up. It also bounds a segment's data, because every copy in the in-sync set S must hold all of
-/// it.
+/// disks fill up. It also bounds a segment's data, because a write quorum must hold all of it. The exception is
+/// [`World::has_outgrown_small_disks`].
 const SMALL_DISK_EXTENTS: u32 = 4;
 /// Size of a whole segment in extents when `--wide` is set. Clients can then fill any disk with one segment.
 const WIDE_SEGMENT_EXTENTS: u32 = 64;
@@ -98,6 +98,17 @@ impl World {
         let Some(disk) = unsettled(self) else { return Ok(()) };
         let detail = format!("disk {disk} does not write back its committed records; {}", self.describe());
         Err(Failure::new(Checker::Settling, detail))
+    }
+
+    /// Returns true if a segment fits only on the larger disk, so that its writes wait until an operator adds space.
+    ///
+    /// A copy that lags can grant its last extent although the records that it lacks need that extent. If the third copy
+    /// is down, the log on the larger disk then outgrows both others.
+    pub(crate) fn has_outgrown_small_disks(&self) -> bool {
+        let is_too_large = |info: &Arc<SegmentInfo>| {
+            info.active.set.iter().any(|copy| self.extents_of(info.key, copy) > SMALL_DISK_EXTENTS.into())
+        };
+        self.options.small_disks && self.control.map.segments.values().any(is_too_large)
     }
 
     /// Returns true if a disk has no space for new data.

@@ -49,8 +49,8 @@ enum Stop {
     Page(MissingPage),
     /// The job's blocks must be read from the disk.
     Read,
-    /// The copy must write back all records up to this LSN.
-    Settle(Lsn),
+    /// The copy must write back all records that it has committed so far.
+    Settle,
     Install(Install),
     Refused(StoreRefusal),
 }
@@ -119,9 +119,11 @@ impl Disk {
         match stop {
             Stop::Page(MissingPage(extent, entry)) => self.wait_for_page(id, extent, entry, out),
             Stop::Read => self.job_step(id, out),
-            Stop::Settle(lsn) => {
-                self.writeback.checkpoint_to(key, life, lsn);
-                self.upkeep.settling.push((id, key, life, lsn));
+            Stop::Settle => {
+                let Some(segment) = self.segments.get_mut(&key) else { return };
+                segment.overlay.close_layers();
+                self.writeback.checkpoint_to(key, life, segment.commit);
+                self.upkeep.settling.push((id, key, life, segment.commit));
             }
             Stop::Install(install) => {
                 if let Some(segment) = self.segments.get_mut(&key) {
@@ -202,10 +204,11 @@ impl Disk {
             SnapshotOp::Resume { after, .. } | SnapshotOp::List { after, .. } if segment.commit < *after => {
                 Err(NOT_YET)
             }
-            SnapshotOp::Usage | SnapshotOp::Resume { .. } if is_new && segment.settled < segment.commit => {
-                Err(Stop::Settle(segment.commit))
+            SnapshotOp::Usage | SnapshotOp::Resume { .. } | SnapshotOp::List { from: 0, .. }
+                if is_new && segment.settled < segment.commit =>
+            {
+                Err(Stop::Settle)
             }
-            SnapshotOp::List { after, .. } if segment.settled < *after => Err(Stop::Settle(*after)),
 
             SnapshotOp::List { from, .. } => list_versions(segment, from, lookup.cache),
             SnapshotOp::Usage => {
@@ -384,8 +387,11 @@ fn list_versions(segment: &Segment, from: &mut u32, cache: &mut PageCache) -> Re
         *from = extent;
         let page = cache.get(entry.page).ok_or(MissingPage(extent, entry))?;
 
-        let all = page.versions().map(|(_, version)| version);
-        let versions: Vec<Version> = all.filter(|v| segment.versions.last_reader(v).is_some()).collect();
+        // Other copies look a version up through its last reader. A learner with an older map could choose a deleted
+        // snapshot, whose boundary it has not received, and mistake later content for the version.
+        let until_last_reader =
+            |(_, version)| Some(Version { last: segment.versions.last_reader(&version)?, ..version });
+        let versions: Vec<Version> = page.versions().filter_map(until_last_reader).collect();
         if !versions.is_empty() {
             return Ok(SnapshotAnswer::Listed { versions, next: extent + 1, moves });
         }

@@ -197,6 +197,64 @@ fn a_learner_keeps_versions_only_after_the_records_that_its_comparison_has_skipp
     assert!(snapshot_content(w.rig.run(key(0), read_snapshot(2, 0, 1))) == [0; BLOCK_BYTES]);
 }
 
+/// Runs a request while a client writes block 0 again. Other copies commit that record before it is durable here.
+fn run_beside_a_write(w: &mut Writer, op: SnapshotOp) -> StoreOutcome {
+    let number = w.rig.order(key(0), StoreOrder::Snapshot(op));
+    w.lsn += 1;
+    w.rig.order(key(0), append(vec![write(1, w.lsn, 0, 1)]));
+    w.rig.order(key(0), StoreOrder::Commit { lsn: Lsn(w.lsn) });
+    w.rig.settle();
+    w.rig.outcomes.remove(&number).expect("the request has ended")
+}
+
+fn listed(outcome: StoreOutcome) -> Vec<(u32, u32, u32)> {
+    let StoreOutcome::Snapshot(SnapshotAnswer::Listed { versions, .. }) = outcome else {
+        panic!("{outcome:?}")
+    };
+    versions.iter().map(|version| (version.block.0, version.first.0, version.last.0)).collect()
+}
+
+#[test]
+fn a_learner_keeps_no_version_of_a_stale_block_that_is_written_twice() {
+    let (mut w, _) = with_snapshot(1, 4);
+    // The learner misses the same records as above, so its block 0 is stale.
+    w.rig.run(key(0), StoreOrder::Reset { base: LogPosition::new(Epoch(1), Lsn(4)), sealed: Epoch(1) });
+    w.lsn = 4;
+    w.keep(2, &[2]);
+    w.put(|lsn| write(1, lsn, 0, 1));
+
+    let boundaries = vec![Boundary { lsn: Lsn(4), snapshot: SnapshotNumber(2) }];
+    let outcome = run_beside_a_write(&mut w, SnapshotOp::Resume { base: Lsn(4), after: Lsn(5), boundaries });
+    assert_eq!(outcome, StoreOutcome::Snapshot(SnapshotAnswer::Resumed(Lsn(6))));
+
+    w.rig.run(key(0), StoreOrder::Complete { dedup: DedupState::default() });
+    w.rig.idle();
+    assert!(snapshot_content(w.rig.run(key(0), read_snapshot(2, 0, 1))) == [0; BLOCK_BYTES]);
+}
+
+/// A learner has overwritten the block with record 3, and only this list can tell it of the version.
+#[test]
+fn the_list_has_the_version_of_a_block_that_is_written_again_and_again() {
+    let (mut w, _) = with_snapshot(1, 4);
+    w.put(|lsn| write(1, lsn, 0, 1));
+    w.put(|lsn| write(1, lsn, 0, 1));
+
+    let outcome = run_beside_a_write(&mut w, SnapshotOp::List { from: 0, after: Lsn(3) });
+    assert_eq!(listed(outcome), [(0, 1, 1)]);
+}
+
+/// A learner with an older map would look the version up through snapshot 2, whose boundary the owner has forgotten.
+#[test]
+fn a_listed_version_ends_at_a_snapshot_that_still_exists() {
+    let (mut w, _) = with_snapshot(1, 4);
+    w.put(|lsn| boundary(lsn, 2));
+    w.put(|lsn| write(1, lsn, 0, 1));
+    w.keep(2, &[1]);
+
+    let outcome = w.rig.run(key(0), StoreOrder::Snapshot(SnapshotOp::List { from: 0, after: Lsn(4) }));
+    assert_eq!(listed(outcome), [(0, 1, 1)]);
+}
+
 #[test]
 fn a_credit_keeps_its_space_from_others_and_counts_only_blocks_that_exist() {
     let (mut w, other) = with_snapshot(8, 2);
