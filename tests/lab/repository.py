@@ -4,7 +4,7 @@ import subprocess
 from pathlib import Path
 
 from checks import manual
-from servers import clock_lag, run
+from servers import LIBFAKETIME, clock_lag, run
 
 FOLDER = Path("www/holdfast")
 SCRIPT = Path(__file__).resolve().parents[2] / "packaging/repository.sh"
@@ -20,7 +20,7 @@ def as_builder(*line):
     """Runs a command with the lab's keyring and clock. apt refuses a signature from its future."""
     lag = clock_lag() if Path("began").exists() else 0
     try:
-        run(["env", f"GNUPGHOME={Path.cwd()}/keyring", "faketime", "-f", f"-{lag + 60:.0f}", *line])
+        run(["env", f"GNUPGHOME={Path.cwd()}/keyring", f"LD_PRELOAD={LIBFAKETIME}", f"FAKETIME=-{lag + 60:.0f}", *line])
     finally:
         subprocess.run(["gpgconf", "--homedir", "keyring", "--kill", "all"])
 

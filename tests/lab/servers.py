@@ -25,6 +25,7 @@ LIMIT_SECONDS = 900
 # The servers' clocks run this many times slower than this machine's, so the servers seem that much faster
 # (docs/decisions/0106).
 SLOWDOWN = 3
+LIBFAKETIME = "/usr/$LIB/faketime/libfaketimeMT.so.1"
 
 
 class Failed(Exception):
@@ -124,7 +125,7 @@ class Server:
         for disk in disks:
             line += f""" -drive file={name}-{disk}.img,format=raw,if=none,id={disk},cache=unsafe
                 -device nvme,id=nvme-{disk},drive={disk},serial={name}-{disk},logical_block_size=4096,physical_block_size=4096"""
-        slow = ["env", "LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1:./interrupt-lock.so", f"FAKETIME=-{clock_lag():.3f} x{1 / SLOWDOWN}"]
+        slow = ["env", f"LD_PRELOAD={LIBFAKETIME}:./interrupt-lock.so", f"FAKETIME=-{clock_lag():.3f} x{1 / SLOWDOWN}"]
         # libfaketime leaves its files behind when the power is cut.
         private = ["unshare", "--mount", "sh", "-ec", 'mount -t tmpfs shm /dev/shm; exec "$@"', "sh"]
         run(private + slow + line.split() + ["-append", f"{KERNEL} systemd.hostname={name} lab.server={self.number}"])

@@ -18,6 +18,11 @@ pub fn build_library(name: &str, folder: &Path) -> (String, String) {
     ("LD_PRELOAD".to_owned(), path)
 }
 
+/// The library that shifts a program's clock. The dynamic linker expands `$LIB` to the library directory of its architecture.
+///
+/// Tests preload it themselves. The wrapper `faketime` fails if a killed process with the same ID has left its semaphore.
+pub const LIBFAKETIME: &str = "/usr/$LIB/faketime/libfaketimeMT.so.1";
+
 /// Returns environment variables that shift a program's wall clock by the offset in `file`, such as `+1h`. A
 /// missing file means no offset. The monotonic clock, which drives timeouts, is unaffected.
 pub fn clock(file: &Path) -> Vec<(String, String)> {
@@ -26,8 +31,7 @@ pub fn clock(file: &Path) -> Vec<(String, String)> {
     succeed("faketime", &["--version"]);
     let path = file.to_str().expect("the target folder's name is text");
     let libfaketime = [
-        // The dynamic linker expands `$LIB` to the library directory of its architecture.
-        ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1"),
+        ("LD_PRELOAD", LIBFAKETIME),
         ("FAKETIME_TIMESTAMP_FILE", path),
         ("FAKETIME_NO_CACHE", "1"),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),

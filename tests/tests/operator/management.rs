@@ -3,6 +3,7 @@
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::namespaces::{self, isolated};
 use holdfast_tests::post::WebServer;
+use holdfast_tests::preload::LIBFAKETIME;
 use holdfast_tests::process::{Daemon, Signal, binary};
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{command, succeed, until};
@@ -20,7 +21,7 @@ impl Company {
         let company = Self { folder: cluster.folder().display().to_string() };
         company.shell(&format!(
             "for ca in root middle; do openssl {EC} >$ca.key; done
-             new='faketime -f -900d openssl req -x509 -days 20000'
+             new='env LD_PRELOAD={LIBFAKETIME} FAKETIME=-900d openssl req -x509 -days 20000'
              $new -key root.key -subj /CN=root >root.crt
              $new -key middle.key -subj /CN=middle -CA root.crt -CAkey root.key >middle.crt"
         ));
@@ -35,8 +36,8 @@ impl Company {
     pub fn issue(&self, file: &str, key_command: &str, start: &str) {
         self.shell(&format!(
             "openssl {key_command} >{file}.key
-             faketime -f {start} openssl req -x509 -days 365 -key {file}.key -subj /CN=console \
-                 -CA middle.crt -CAkey middle.key -addext basicConstraints=CA:FALSE \
+             LD_PRELOAD='{LIBFAKETIME}' FAKETIME={start} openssl req -x509 -days 365 -key {file}.key \
+                 -subj /CN=console -CA middle.crt -CAkey middle.key -addext basicConstraints=CA:FALSE \
                  -addext 'subjectAltName=DNS:*.example.org' >{file}.crt
              cat {file}.crt middle.crt >{file}.pem"
         ));
