@@ -43,12 +43,15 @@ for file; do
     cp --remove-destination -- "$file" "$work/$part/"
 done
 
+(cd "$work" && apt-ftparchive packages pool >Packages)
+
 # Hosts install the highest version. If that is none of the given packages, an update would succeed without them.
 declare -A highest=() highest_file=()
 for package in "$work"/pool/*.deb; do
     name=pool/${package##*/}
+    grep -qxF "Filename: $name" "$work/Packages" || fail "$folder/$name is no complete package; delete it"
     # shellcheck disable=SC2016 # dpkg-deb expands this
-    fields=$(dpkg-deb --show --showformat '${Package} ${Version}' "$package" 2>/dev/null) || fail "$folder/$name is no complete package; delete it"
+    fields=$(dpkg-deb --show --showformat '${Package} ${Version}' "$package")
     if dpkg --compare-versions "${fields#* }" gt "${highest[${fields% *}]:-}"; then
         highest[${fields% *}]=${fields#* }
         highest_file[${fields% *}]=$name
@@ -62,10 +65,6 @@ done
 
 (
     cd "$work"
-    apt-ftparchive packages pool >Packages
-    for package in pool/*.deb; do
-        grep -qxF "Filename: $package" Packages || fail "$folder/$package is no complete package; delete it"
-    done
     gzip -9nk Packages
     release=$(apt-ftparchive -o APT::FTPArchive::Release::Origin=Holdfast release .)
     sign - InRelease <<<"$release"
