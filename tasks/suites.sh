@@ -16,7 +16,7 @@ alarms       |                            |alarm_faults     |alarms or notificat
 networks     |--minutes 60                |network_faults   |the network checks                  |the alarm of each network fault, then the silence of a healthy network
 guard        |                            |                 |the sensors of the guard            |200 replays of the incident with real cron, and the time to notify (15 minutes)
 guard-debian |                            |                 |the verdicts of the guard           |that Debian 12 and 13 cause no finding, and the time for 200,000 files
-guard-soak   |                            |guard_soak       |the surveys of the guard            |the cost of a guard during an hour of migrations and backups
+guard-soak   |--minutes 60                |guard_soak       |the surveys of the guard            |the cost of a guard during migrations and backups
 preparation  |                            |guest_preparation|the preparation of imported guests  |that virt-v2v makes a Debian boot which finds no disk after its import
 console      |                            |console_rules    |the web console                     |the design rules of the console with 1,000 volumes (needs Node.js)
 upgrade      |--from last-release         |upgrade          |a format on the wire or in the map  |a rolling upgrade from the last release, or from a program, while a client writes
@@ -152,8 +152,8 @@ suite_guard_debian() {
 suite_guard_soak() {
     build_tests_and_release
     # The shell stays as the namespace's first process, which must collect the orphans.
-    unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak cargo test --workspace --locked \
-        --test suites guard_soak:: -- --ignored --nocapture
+    HOLDFAST_SOAK_MINUTES=${option[--minutes]} unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak \
+        cargo test --workspace --locked --test suites guard_soak:: -- --ignored --nocapture
     require_goals
 }
 
