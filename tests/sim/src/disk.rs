@@ -13,6 +13,8 @@ use std::ops::Range;
 
 /// Magic bytes at the start of an extent page.
 const PAGE_MAGIC: &[u8] = b"HFEXTENT";
+/// Magic bytes at the start of a journal batch.
+const BATCH_MAGIC: &[u8] = b"HFJOURNL";
 const FLASH_PAGE_BLOCKS: u64 = 4;
 
 /// Returns the ID of the disk with the given index on a host.
@@ -46,6 +48,9 @@ pub struct Disk {
     dropped_page_writes: u64,
     /// The blocks that held a slot of an extent page when they were damaged.
     damaged_slots: BTreeSet<u64>,
+    /// The blocks that were written since the last batch began, and in the two periods before. They include the data of
+    /// the last durable batch.
+    recent_writes: [Vec<Range<u64>>; 3],
     /// Number of page writes that were dropped or destroyed before the last crash. The journal's replay may have to repeat
     /// them.
     pub vanished_before_crash: u64,
@@ -65,6 +70,7 @@ impl Disk {
             drops_page_write: false,
             dropped_page_writes: 0,
             damaged_slots: BTreeSet::new(),
+            recent_writes: Default::default(),
             vanished_before_crash: 0,
         }
     }
@@ -85,6 +91,12 @@ impl Disk {
             let bytes = data.iter().map(Bytes::len).sum::<usize>() as u64;
             let written = offset / BLOCK_BYTES as u64..(offset + bytes) / BLOCK_BYTES as u64;
             self.disk.faults.reads.retain(|block| !written.contains(block));
+
+            if data[0].starts_with(BATCH_MAGIC) {
+                self.recent_writes.rotate_right(1);
+                self.recent_writes[0].clear();
+            }
+            self.recent_writes[0].push(written);
         }
         if self.lies {
             match &mut order.kind {
@@ -188,10 +200,25 @@ impl Disk {
 
     /// Like [`Disk::lose_block`], but picks the block from a byte range.
     pub fn lose_block_in(&mut self, bytes: Range<u64>, rng: &mut Rng) -> Option<u64> {
-        let used = self.disk.used_blocks(bytes);
-        let block = *used.get(rng.below(used.len() as u64) as usize)?;
+        let block = self.used_block_in(bytes, rng)?;
         self.disk.faults.reads.insert(block);
         Some(block)
+    }
+
+    /// Like [`Disk::lose_block_in`], but does nothing if the block may belong to the journal's last batch. After a crash,
+    /// no store can tell such damage from an interrupted write (docs/decisions/0095).
+    pub fn lose_older_block_in(&mut self, bytes: Range<u64>, rng: &mut Rng) -> Option<u64> {
+        let block = self.used_block_in(bytes, rng)?;
+        if self.recent_writes.iter().flatten().any(|written| written.contains(&block)) {
+            return None;
+        }
+        self.disk.faults.reads.insert(block);
+        Some(block)
+    }
+
+    fn used_block_in(&self, bytes: Range<u64>, rng: &mut Rng) -> Option<u64> {
+        let used = self.disk.used_blocks(bytes);
+        used.get(rng.below(used.len() as u64) as usize).copied()
     }
 
     /// Makes writes that start in this byte range fail with ENOSPC.

@@ -114,7 +114,7 @@ impl World {
         }
         let extents = self.layout_of(copy.disk).extents;
         let mut rng = Rng(self.rng.draw());
-        let Some(block) = self.disk(copy.disk).lose_block_in(extents, &mut rng) else { return };
+        let Some(block) = self.disk(copy.disk).lose_older_block_in(extents, &mut rng) else { return };
         self.faults.damaged += 1;
         self.faults.destroyed.insert(block as u32 % EXTENT_BLOCKS);
         self.note(|| format!("fault: data block {block} of disk {} cannot be read", copy.disk));
