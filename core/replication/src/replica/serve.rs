@@ -161,6 +161,8 @@ impl Replica {
                 Body::ImageReply { number, installed: outcome == StoreOutcome::Installed }
             }
             (Service::Digest { number, .. }, StoreOutcome::Digest { at, blocks }) => {
+                // The owner may have missed the earlier report, and would take this copy's gaps for differences.
+                self.report_incomplete(peer, out);
                 Body::DigestReply { number, at, blocks }
             }
             (Service::ListExtents { number, .. }, StoreOutcome::Extents(extents)) => {

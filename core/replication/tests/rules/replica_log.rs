@@ -124,6 +124,22 @@ fn a_copy_that_lost_data_reports_incomplete_until_it_is_resynced() {
     assert_eq!(copy.replica.status().incomplete_since, Some(Lsn(0)));
 }
 
+/// An owner that has missed the reply to its seal would otherwise report that the copies differ.
+#[test]
+fn a_copy_that_lost_data_says_so_before_each_digest() {
+    let mut copy = Copy::new();
+    copy.deliver(Body::Append { prev: LogPosition::ZERO, records: Vec::new(), commit: Lsn(0) });
+    copy.stored(1, StoreOutcome::Sealed);
+    copy.replica.lost_part(&mut Vec::new());
+
+    let asked = copy.deliver(Body::Digest { number: 7, extent: ExtentIndex(0) });
+    let [ReplicaOutput::Store { number, .. }] = asked[..] else { panic!("{asked:?}") };
+    let said = sent_bodies(copy.stored(number, StoreOutcome::Digest { at: Lsn(0), blocks: Vec::new() }));
+
+    let digest = Body::DigestReply { number: 7, at: Lsn(0), blocks: Vec::new() };
+    assert_eq!(said, [Body::Refused { reason: StoreRefusal::Incomplete }, digest]);
+}
+
 /// A refusal would make the owner repeat the image for ever. Without a reply, the owner times out and sends `Learn` again.
 #[test]
 fn a_copy_that_is_not_learning_ignores_an_image() {
