@@ -150,8 +150,10 @@ impl Disk {
                 let claims = self.space.copies.get(&key).unwrap_or(&none);
                 let segment = &self.segments[&key];
                 // A copy that lacks the snapshot's boundary counts even the holes of `range`. It may have enough space
-                // once it has caught up, so its refusal becomes `Later`.
+                // once it has caught up, so it defers the request. A discard may cover a whole segment of holes, and
+                // therefore waits without a limit.
                 let lags = claims.last_boundary(segment).snapshot < snapshot;
+                let deferral = if is_discard { StoreRefusal::Backlog } else { StoreRefusal::Later };
 
                 // A lagging copy keeps its earlier credits. Count them like the credits of other copies, or repeated
                 // requests would accumulate credit.
@@ -171,7 +173,7 @@ impl Disk {
                 self.admit(key, most, spared, |claims, segment| {
                     claims.reserve_versions(segment, credit + versions, after, blocks.into(), until)
                 })
-                .map_err(|refusal| if lags { StoreRefusal::Later } else { refusal })?;
+                .map_err(|refusal| if lags { deferral } else { refusal })?;
 
                 self.space.expiries.push_back((until, key, VERSION_EXTENT.0));
                 if is_discard {

@@ -532,6 +532,12 @@ fn a_record_that_counted_on_an_emptied_version_extent_reuses_its_page() {
 fn a_copy_that_lacks_the_boundary_defers_a_large_discard_instead_of_failing_it() {
     let mut w = Writer::new(128, small());
     assert_eq!(w.reserve(extents(0, 1000), 1), StoreOutcome::Refused(StoreRefusal::Later));
+
+    // The owner takes `Later` for a full disk after two seconds, which a slow disk may need for the boundary.
+    let range = extents(0, 1000);
+    let wanted = WantedSpace::Versions { snapshot: SnapshotNumber(1), range, is_discard: true, blocks: 0 };
+    let outcome = w.rig.run(key(0), StoreOrder::ReserveSpace { wanted, after: Lsn(1) });
+    assert_eq!(outcome, StoreOutcome::Refused(StoreRefusal::Backlog));
 }
 
 /// Each round writes a state entry, and a backlog of discards can need hundreds of rounds.
