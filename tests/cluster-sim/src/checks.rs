@@ -29,6 +29,7 @@ const LASTING_PROBLEMS: &[&str] = &[
     "disk-failing",
     "vm-shutdown-waiting",
     "vm-restart-waiting",
+    "vm-started-early",
     "ha-no-capacity",
     "vm-forced-off",
     "host-crashing",
