@@ -5,7 +5,7 @@ import textwrap
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from servers import SERVERS, require, until
+from servers import SERVERS, Failed, require, until
 
 MANUAL = "\n".join(page.read_text() for page in (Path(__file__).resolve().parents[2] / "docs/manual").glob("*.md"))
 LINES = {re.sub(r" +# .*", "", line).strip() for line in MANUAL.splitlines() if line.startswith("    ")}
@@ -73,6 +73,8 @@ def after_step(known, expected):
     reports = until("all guards run", guards)
     require(not any(guard["total"] for guard in reports.values()), f"the guards report {reports}")
     failed = on_all(lambda server: server.run("systemctl --failed --no-legend; systemctl show -P NRestarts holdfast").strip())
-    require(set(failed) == {"0"}, f"units have failed, or a daemon has restarted by itself: {failed}")
+    if set(failed) != {"0"}:
+        print(*on_all(lambda server: server.run("networkctl list; journalctl --boot --no-pager --priority warning")), sep="\n")
+        raise Failed(f"units have failed, or a daemon has restarted by itself: {failed}")
     others = [summary for code, summary in raised(known).items() if code not in expected | ALWAYS_POSSIBLE]
     require(not others, f"unexpected notifications: {others}")

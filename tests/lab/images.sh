@@ -42,11 +42,11 @@ END
     local network=$root/etc/systemd/network n
     printf '[NetDev]\nName=bond0\nKind=bond\n[Bond]\nMode=active-backup\nMIIMonitorSec=100ms\n' >"$network/bond0.netdev"
     printf '[NetDev]\nName=storage\nKind=vlan\n[VLAN]\nId=10\n' >"$network/storage.netdev"
-    printf '[Match]\nName=eth0 eth1\n[Network]\nBond=bond0\n' >"$network/members.network"
+    printf '[Match]\nName=eth0 eth1\n[Link]\nRequiredForOnline=no\n[Network]\nBond=bond0\n' >"$network/members.network"
     printf '[Match]\nName=eth2\n[Link]\nRequiredForOnline=no\n[Network]\nLinkLocalAddressing=no\nKeepMaster=yes\n' >"$network/guests.network"
     for n in 1 2 3; do
-        printf '[Match]\nName=bond0\nKernelCommandLine=lab.server=%s\n[Network]\nAddress=198.51.100.%s/24\nVLAN=storage\n' $n $n >"$network/bond0-$n.network"
-        printf '[Match]\nName=storage\nKernelCommandLine=lab.server=%s\n[Network]\nAddress=10.0.2.%s/24\n' $n $n >"$network/storage-$n.network"
+        printf '[Match]\nName=bond0\nKernelCommandLine=lab.server=%s\n[Network]\nAddress=198.51.100.%s/24\nVLAN=storage\nIPv6AcceptRA=no\n' $n $n >"$network/bond0-$n.network"
+        printf '[Match]\nName=storage\nKernelCommandLine=lab.server=%s\n[Network]\nAddress=10.0.2.%s/24\nIPv6AcceptRA=no\n' $n $n >"$network/storage-$n.network"
     done
     # Open vSwitch 3.1.0 counts no processor in the first ten seconds after a boot. If it starts then, it passes no frames.
     mkdir -p "$root/etc/systemd/system/ovs-vswitchd.service.d"
