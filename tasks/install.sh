@@ -2,7 +2,7 @@
 # Installs what the other commands need: Debian's packages, the Rust toolchain, and the tools of the tests.
 # Each function skips what is there already. No package gets to start or enable a service.
 
-readonly DENY_VERSION=0.20.2 NEXTEST_VERSION=0.9.143
+readonly DENY_VERSION=0.22.3 NEXTEST_VERSION=0.9.155 NODE_VERSION=26
 readonly BUILD_PACKAGES="gcc libc6-dev libcrypt-dev pkg-config ca-certificates curl git"
 readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fio"
 readonly VM_PACKAGES="qemu-system-x86 ovmf swtpm syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
@@ -139,12 +139,18 @@ install_client_generator() {
     cp $pins "$at/"
 }
 
+# Debian's own Node.js is too old.
+require_node() {
+    local version; version=$(node --version 2>/dev/null) || version=v0
+    version=${version%%.*}
+    [ "${version#v}" -ge $NODE_VERSION ] && command -v npm >/dev/null ||
+        fail "missing: Node.js $NODE_VERSION or later, with npm; get it from https://nodejs.org"
+}
+
 install_login_provider() {
     local at pins=tests/fixtures/oidc/package-lock.json; at=$(target_dir)/oidc-provider
-    # A Node.js from another source includes npm, and conflicts with Debian's package of it.
-    command -v node >/dev/null || install_packages nodejs
+    require_node
     if cmp -s $pins "$at/installed"; then return 0; fi
-    command -v npm >/dev/null || install_packages npm
 
     say "Installing oidc-provider"
     mkdir -p "$at" && cp tests/fixtures/oidc/{.npmrc,package.json} $pins "$at/"

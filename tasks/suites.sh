@@ -170,7 +170,7 @@ suite_preparation() {
 }
 
 suite_console() {
-    command -v npm >/dev/null || fail "missing: npm, which installs the accessibility checker (axe-core); install Node 18 or later"
+    require_node
     install_packages $BROWSER
     (cd console && npm ci --no-audit --no-fund --silent) || fail "npm cannot install the packages in console/package-lock.json"
     build_tests_and_release

@@ -1,4 +1,4 @@
-import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { dryRun } from "../shared/api.js";
 import { openDialog } from "../shared/dialog.js";
 import { bytes } from "../shared/format.js";

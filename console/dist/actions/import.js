@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The dialogs that begin an import: its source, and the login of an ESXi host. The page of its plan follows.
 import { signal } from "@preact/signals";
 import { callApi } from "../shared/api.js";

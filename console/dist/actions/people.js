@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { allPages, objectPath } from "../shared/api.js";
 import { note, openDialog, showError } from "../shared/dialog.js";
 import { count } from "../shared/format.js";

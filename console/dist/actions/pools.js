@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { dryRun, objectPath } from "../shared/api.js";
 import { openDialog } from "../shared/dialog.js";
 import { bytes, span } from "../shared/format.js";

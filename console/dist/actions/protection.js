@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { Refused, allPages, callApi, identity, objectPath, objectSegment } from "../shared/api.js";
 import { openDialog, showError, warn } from "../shared/dialog.js";
 import { count, time } from "../shared/format.js";

@@ -1,4 +1,4 @@
-import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { useAnswer } from "../shared/answer.js";
 import { objectPath } from "../shared/api.js";
 import { openDialog } from "../shared/dialog.js";

@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // Fields and texts that the actions of several kinds of objects use.
 import { dryRun } from "../shared/api.js";
 import { warn } from "../shared/dialog.js";

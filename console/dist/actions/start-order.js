@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { span } from "../shared/format.js";
 import { namesField, namesOf } from "../shared/names.js";
 import { all } from "../shared/store.js";

@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // Tags, migrates, snapshots or backs up the selected VMs. The host queues the work, so it goes on without this page.
 import { useEffect, useState } from "preact/hooks";
 import { Button } from "../shared/action.js";

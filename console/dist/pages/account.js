@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The settings tab for the user's own account: password, second factor and a token for the command line.
 import { newPassword } from "../actions/people.js";
 import { Button } from "../shared/action.js";

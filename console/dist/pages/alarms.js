@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The alarms page: active alarms, mutes and past alarms.
 import { alarms } from "../shared/alarms.js";
 import { useAnswer } from "../shared/answer.js";

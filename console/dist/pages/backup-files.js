@@ -1,4 +1,4 @@
-import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The files in a backup: browse folders and download files.
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { targetPath } from "../actions/protection.js";

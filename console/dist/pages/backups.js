@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The backups page: the stored backups, the state of the schedules, and the targets.
 import { coverage, planText, policyActions, verifiedText } from "../actions/policies.js";
 import { changeTarget, noun, pageOf, storePassword, targetPath } from "../actions/protection.js";

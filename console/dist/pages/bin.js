@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The bin: deleted volumes and VMs that can be restored, and deleted data that clones keep in use.
 import { freedNote, holderText, noun, pathOf } from "../actions/protection.js";
 import { ActionButtons } from "../shared/action.js";

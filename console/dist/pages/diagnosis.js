@@ -1,4 +1,4 @@
-import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The diagnosis of the logs of all hosts around one time, with a timeline.
 import { useEffect, useState } from "preact/hooks";
 import { callApi } from "../shared/api.js";

@@ -1,4 +1,4 @@
-import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The failure domains on the page of the hosts.
 import { ActionButtons, Creations } from "../shared/action.js";
 import { callApi, dryRun } from "../shared/api.js";

@@ -1,4 +1,4 @@
-import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The events page: the merged event logs of all hosts, with live updates.
 import { useEffect, useState } from "preact/hooks";
 import { Refused, callApi } from "../shared/api.js";

@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // High availability on the page of the hosts: its state, and the actions that change it.
 import { Creations } from "../shared/action.js";
 import { Unknown, useCurrent } from "../shared/load.js";

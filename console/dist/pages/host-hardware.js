@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The hosts' CPUs and the last test of the cluster, as `holdfast cpu show` and `holdfast cluster test` print them.
 import { Creations } from "../shared/action.js";
 import { useAnswer } from "../shared/answer.js";

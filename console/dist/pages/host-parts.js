@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The parts of a host's row that the overview and the pages of the hosts share.
 import { computed } from "@preact/signals";
 import { bytes } from "../shared/format.js";

@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The list of hosts, and the detail page of a host.
 import { EvacuationPlan } from "../actions/hosts.js";
 import { UpdateProgress, UpgradeReminder } from "../actions/update.js";

@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The list of images, and the page of an image with the VMs that use it.
 import { settingFacts } from "../actions/vm-settings.js";
 import { ActionMenu, Creations } from "../shared/action.js";

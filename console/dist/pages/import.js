@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { useEffect, useState } from "preact/hooks";
 import { checkImport, draft, openImport, openLogin } from "../actions/import.js";
 import { Buttons } from "../shared/action.js";

@@ -1,4 +1,4 @@
-import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The list of networks with the network check, and the page of a network with its VMs.
 import { ActionMenu, Creations } from "../shared/action.js";
 import { count } from "../shared/format.js";

@@ -1,4 +1,4 @@
-import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { ActionMenu, Creations } from "../shared/action.js";
 import { alarms, isMuted, isShutDown, urgentAlarms } from "../shared/alarms.js";
 import { useList } from "../shared/answer.js";

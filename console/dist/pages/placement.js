@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The placement rules, and the balance of the hosts' memory.
 import { useEffect, useState } from "preact/hooks";
 import { balanceActions, migrationActions, ruleActions } from "../actions/placement.js";

@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { Creations } from "../shared/action.js";
 import { useAnswer } from "../shared/answer.js";
 import { callApi, objectPath } from "../shared/api.js";

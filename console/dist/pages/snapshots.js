@@ -1,4 +1,4 @@
-import { Fragment as _Fragment, jsxs as _jsxs, jsx as _jsx } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { changePolicy, planText, verifiedText } from "../actions/policies.js";
 import { backupStatusesOf, pathOf, snapshotActions, unscheduleSnapshots } from "../actions/protection.js";
 import { LastBoot, rehearsalActions } from "../actions/rehearsals.js";

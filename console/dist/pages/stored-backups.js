@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The backups in the targets, with the actions that restore them. The page of the backups and the pages of objects show this list.
 import { useEffect, useState } from "preact/hooks";
 import { noun, targetPath } from "../actions/protection.js";

@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The overview's summary of what matters for VMs: CPU, memory, failover capacity, backups and restarts.
 import { Creations } from "../shared/action.js";
 import { bytes, count, time } from "../shared/format.js";

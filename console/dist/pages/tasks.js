@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The tasks page: running and finished tasks.
 import { Buttons, BulkActions } from "../shared/action.js";
 import { span } from "../shared/format.js";

@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The settings tab with the fingerprints of the authority and the hosts.
 import { useAnswer } from "../shared/answer.js";
 import { Age, Facts, Section, State, Text } from "../shared/parts.js";

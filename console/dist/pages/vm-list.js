@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The list of VMs, with their load and their backups.
 import { useMemo } from "preact/hooks";
 import { BatchButtons, BatchProgress } from "../actions/vm-batch.js";

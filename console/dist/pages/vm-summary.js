@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The first tab of a VM's page: its screen, its addresses, its load, and what protects it.
 import { computed } from "@preact/signals";
 import { openScreen } from "../actions/vms.js";

@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The detail page of a VM.
 import { pendingText } from "../actions/vm-settings.js";
 import { restart } from "../actions/vms.js";

@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The list of volumes, and the detail page of a volume with its copies and clients.
 import { ownerOf } from "../actions/shared.js";
 import { Buttons, Creations, BulkActions, ActionMenu } from "../shared/action.js";

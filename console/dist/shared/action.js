@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The type of an action, and the buttons and menus that offer actions. The actions themselves are in `actions/`.
 import { signal } from "@preact/signals";
 import { callApi, identity } from "./api.js";

@@ -17,4 +17,4 @@ export function useFetched(key, load, again) {
 /** Fetches `path`, and again whenever `again` changes. Fetches nothing without a path. */
 export const useAnswer = (path, again = "") => useFetched(path, (path) => callApi("GET", path), again);
 /** Fetches all pages of a list, and again whenever `again` changes. */
-export const useList = (path, again = "") => useFetched(path, (allPages), again);
+export const useList = (path, again = "") => useFetched(path, allPages, again);

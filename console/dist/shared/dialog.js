@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // Dialogs that precede an action, and notifications that report its result. The form inside a dialog is in form.tsx.
 import { signal } from "@preact/signals";
 import { CANCELLED, unconfirmed } from "./api.js";

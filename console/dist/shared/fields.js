@@ -1,4 +1,4 @@
-import { Fragment as _Fragment, jsxs as _jsxs, jsx as _jsx } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { Refused } from "./api.js";
 import { parseBytes, splitNames } from "./format.js";
 import { NamePicker } from "./picker.js";

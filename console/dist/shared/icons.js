@@ -1,4 +1,4 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 const SHAPES = {
     ok: _jsxs(_Fragment, { children: [_jsx("circle", { cx: "8", cy: "8", r: "6.2" }), _jsx("path", { d: "m5.2 8.2 2 2 3.7-4.2" })] }),
     busy: _jsx("path", { d: "M8 1.8A6.2 6.2 0 1 1 1.8 8" }),

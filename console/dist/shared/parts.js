@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { bytes, count, now, span, time } from "./format.js";
 import { Icon } from "./icons.js";
 import { hostName, may } from "./store.js";
