@@ -11,7 +11,7 @@
 
 # Refuse before the first crate is built. cargo's questions to the compiler must pass, because it stores the answers.
 [[ " $* " != *" --out-dir "* ]] || source "${0%/*}/refuse-cargo-test.sh"
-[[ " $* " =~ \ --out-dir\ .*/debug/deps\ - ]] || exec "$@"
+[[ " $* " =~ \ --out-dir\ .*/debug/build/ ]] || exec "$@"
 
 level=0
 [[ ! " $* " =~ \ -C\ opt-level=(.)\  ]] || level=${BASH_REMATCH[1]}

@@ -3,7 +3,7 @@
 # needs bash, because dash drops the variables that have a hyphen in their names.
 #
 # Only the profile `dev` is changed. Above all, the package's programs must keep their random addresses.
-[[ " $* " =~ \ --out-dir\ .*/debug/(deps|examples|build/[^/]*)\ - ]] || exec "$@"
+[[ " $* " =~ \ --out-dir\ .*/debug/build/ ]] || exec "$@"
 
 # The scenarios start the command line thousands of times. Without relocations, it starts in 17 ms instead of 27.
 set -- "$@" -C relocation-model=static
@@ -12,5 +12,6 @@ set -- "$@" -C relocation-model=static
 [[ " $* " != *" -C incremental="* ]] || set -- "$@" -C codegen-units=256
 
 # A library or a program is linted in its unit tests, which contain all of its code (tests/tests/repository/tidy.rs).
-[[ " $* " = *" --test "* || ! " $* " =~ \ --out-dir\ .*/debug/deps\ - ]] || exec "$@"
+# Build scripts and examples have none.
+[[ " $* " = *" --test "* || " $* " =~ /(build|examples/[^/\ ]*)\.rs\  ]] || exec "$@"
 exec clippy-driver "$@"

@@ -230,7 +230,7 @@ pub fn measure(options: Options, binary: &Path, folder: &Path, as_json: bool) ->
         ("client", client, [("no_rebuild", without_rebuild), ("rebuild", during_rebuild)]),
     ] {
         let mut table = comfy_table::Table::new();
-        table.load_preset(comfy_table::presets::NOTHING);
+        table.load_style(comfy_table::presets::NOTHING);
         table.set_header([name, first, second, "ratio"].map(|title| title.replace('_', " ")));
 
         for &(key, label) in rows {

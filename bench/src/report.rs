@@ -71,7 +71,7 @@ The counts come from an extra round that is not timed.";
 /// Lays out a table whose first column has labels, and whose other columns have numbers.
 pub fn grid(headings: &[&str], lines: impl Iterator<Item = Vec<String>>) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(headings).add_rows(lines);
+    table.load_style(presets::NOTHING).set_header(headings).add_rows(lines);
     for column in table.column_iter_mut().skip(1) {
         column.set_cell_alignment(CellAlignment::Right);
     }

@@ -293,7 +293,7 @@ fn tables(report: &Value) -> String {
     let rows = |name: &str| report[name].as_array().into_iter().flatten();
 
     let mut beside = comfy_table::Table::new();
-    beside.load_preset(comfy_table::presets::NOTHING);
+    beside.load_style(comfy_table::presets::NOTHING);
     let columns = [
         ("read_p99_ms", "read p99, ms"),
         ("read_ratio", "ratio"),
@@ -310,7 +310,7 @@ fn tables(report: &Value) -> String {
     }
 
     let mut four = comfy_table::Table::new();
-    four.load_preset(comfy_table::presets::NOTHING);
+    four.load_style(comfy_table::presets::NOTHING);
     let depths = BUSY.map(|(_, depth)| format!("depth {depth}, MiB/s"));
     four.set_header(["four volumes".into()].into_iter().chain(depths).chain(["highest to lowest".into()]));
     for row in rows("four") {

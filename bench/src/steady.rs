@@ -70,7 +70,7 @@ fn table(rows: &[Value]) -> String {
         ("max_ms", "longest, ms", 1),
     ];
     let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::NOTHING);
+    table.load_style(comfy_table::presets::NOTHING);
     table.set_header(["row"].into_iter().chain(columns.map(|(_, title, _)| title)));
     for row in rows {
         let cell = |(key, _, digits): (&str, &str, usize)| {

@@ -38,6 +38,9 @@ pub mod wait;
 pub mod wired;
 pub mod writer;
 
+// Cargo.toml names this crate only for the sake of its features.
+use tokio as _;
+
 pub use cluster::{Cluster, Options};
 pub use command::{output_of, run, succeed};
 pub use record::{fail_run, record_measurement};

@@ -21,8 +21,9 @@ pub fn binary() -> &'static Path {
 /// Returns cargo's target directory. Tests store files there because it is on a real disk, not in memory.
 pub fn target_dir() -> PathBuf {
     let me = std::env::current_exe().expect("a process knows its file");
-    // The executable is `<target>/<profile>/deps/test`, or `<target>/<profile>/bench` for the benchmark.
-    let profile = me.ancestors().skip(1).find(|p| !p.ends_with("deps")).expect("a build lies in a folder");
+    // Cargo decides how deep a test lies in its profile's folder, but keeps its lock at the top.
+    let profile =
+        me.ancestors().find(|it| it.join(".cargo-lock").exists()).expect("cargo has built this program");
     profile.parent().expect("a profile lies in the target folder").to_path_buf()
 }
 

@@ -63,7 +63,7 @@ fn main() -> ExitCode {
         drop(without_one);
 
         // Measure the size of the stored map, and the recovery from a power cut.
-        let bytes = postcard::to_allocvec(&*cluster.map).map_or(0, |bytes| bytes.len());
+        let bytes = postcard::to_vec(&*cluster.map).map_or(0, |bytes| bytes.len());
         let size = [hosts.into(), vms * VOLUMES_PER_VM, cluster.map.segments.len()].map(|n| n.to_string());
         let stored = format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
         large.add_row(size.into_iter().chain([stored]).chain(cut_power(cluster)));
@@ -84,7 +84,7 @@ fn main() -> ExitCode {
 
 fn table(header: &[&str]) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::ASCII_MARKDOWN).set_header(header);
+    table.load_style(presets::ASCII_MARKDOWN).set_header(header);
     table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
     table
 }

@@ -249,7 +249,7 @@ impl Shard {
             if has_just_finished {
                 is_busy = false;
                 // Avoid an underflow, because a shard that failed may have set the count to zero already.
-                let _ = load.busy.fetch_update(Relaxed, Relaxed, |busy| busy.checked_sub(1));
+                let _ = load.busy.try_update(Relaxed, Relaxed, |busy| busy.checked_sub(1));
             }
 
             self.take_mail();

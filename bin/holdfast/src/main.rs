@@ -213,7 +213,8 @@ fn diagnose_cluster() -> Result<ExitCode, clap::Error> {
     let context = Context::new(Global::from_arg_matches(&matches)?, wording::Flags::default());
     let arguments = matches.subcommand_matches("diagnose").unwrap_or(&matches);
     Ok(diagnose::run(&context, arguments).unwrap_or_else(|failure| {
-        failure.report(context.json());
+        // This command has exit codes of its own.
+        let _ = failure.report(context.json());
         ExitCode::from(forward::UNUSABLE)
     }))
 }

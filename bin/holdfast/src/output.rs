@@ -54,7 +54,7 @@ pub fn table_text<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> St
 /// Renders a table whose columns are known only at run time.
 pub fn matrix_text(head: &[&str], rows: &[impl AsRef<[String]>]) -> String {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(head);
     for row in rows {
         table.add_row(row.as_ref().iter().map(|cell| printable(cell)));

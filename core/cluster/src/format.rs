@@ -176,10 +176,10 @@ mod tests {
         let stored_after = |change: &[u8]| {
             let mut registry = AlarmRegistry::default();
             assert_eq!(registry.apply(postcard::from_bytes(change).expect("it is read")), Ok(true));
-            postcard::to_allocvec(&registry).expect("it can be written")
+            postcard::to_vec(&registry).expect("it can be written")
         };
 
-        let change = postcard::to_allocvec(&change).expect("it can be written");
+        let change = postcard::to_vec(&change).expect("it can be written");
         let known = stored_after(&change);
         let unknown = stored_after(&renamed(change));
 

@@ -214,8 +214,8 @@ pub fn encode(message: &Message) -> Frame {
 
     let mut header = Vec::with_capacity(USUAL_HEADER_BYTES);
     header.push(VERSION);
-    match postcard::to_extend(&head, header) {
-        Ok(header) => Frame { header: Bytes::from(header), payload },
+    match postcard::to_extend(&head, &mut header) {
+        Ok(()) => Frame { header: Bytes::from(header), payload },
         // Encoding into memory fails only for variants that serde skips, and `body_head` never returns those.
         Err(error) => unreachable!("a header that cannot be encoded: {error}"),
     }

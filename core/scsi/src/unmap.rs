@@ -64,7 +64,8 @@ fn parse(list: &[u8], capacity: u64) -> Result<VecDeque<Extent>, Sense> {
 
     let mut ranges: VecDeque<Extent> = VecDeque::new();
     let mut blocks_total = 0u64;
-    for (index, entry) in list[HEADER_BYTES..].chunks_exact(DESCRIPTOR_BYTES).take(descriptors).enumerate() {
+    let (entries, _) = list[HEADER_BYTES..].as_chunks::<DESCRIPTOR_BYTES>();
+    for (index, entry) in entries.iter().take(descriptors).enumerate() {
         let lba = entry[..8].iter().fold(0u64, |n, byte| (n << 8) | u64::from(*byte));
         let blocks = entry[8..12].iter().fold(0u64, |n, byte| (n << 8) | u64::from(*byte));
         let extent = Extent::checked(capacity, lba, blocks)?;

@@ -101,8 +101,9 @@ impl Disk {
                 if rows.len() >= PART_BYTES {
                     return Some((rows, Some((*key, extent))));
                 }
-                rows = TableRow { copy: copy.take(), extent, entry, versions: s.versions.of_extent(extent) }
-                    .append_to(rows);
+                let row =
+                    TableRow { copy: copy.take(), extent, entry, versions: s.versions.of_extent(extent) };
+                row.append_to(&mut rows);
             }
         }
         Some((rows, None))

@@ -5,10 +5,12 @@
 //! postcard must encode their default as zeros: 0, `false`, `None` or empty.
 
 use alloc::sync::Arc;
+use core::convert::Infallible;
 use core::fmt;
 use core::marker::PhantomData;
 use core::ops::Deref;
 use postcard::de_flavors::Flavor;
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::de::{DeserializeOwned, Visitor};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -43,7 +45,7 @@ impl<T> Deref for Growing<T> {
 
 impl<T: Serialize> Serialize for Growing<T> {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        let bytes = postcard::to_allocvec(&*self.0).map_err(S::Error::custom)?;
+        let bytes = postcard::to_vec(&*self.0).map_err(S::Error::custom)?;
         s.serialize_bytes(&bytes)
     }
 }
@@ -90,8 +92,11 @@ pub mod optional {
     }
 }
 
+/// The reason why bytes are no valid encoding of a value.
+pub type DecodeError = DeserializerError<UnexpectedEnd, Infallible>;
+
 /// Deserialises a value that an older or newer build may have written.
-pub fn read_grown<T: DeserializeOwned>(bytes: &[u8]) -> postcard::Result<T> {
+pub fn read_grown<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let zeros_behind = ZeroPadded { left: bytes, zeros: MAX_ZERO_PADDING };
     T::deserialize(&mut postcard::Deserializer::from_flavor(zeros_behind))
 }
@@ -104,14 +109,15 @@ struct ZeroPadded<'a> {
 
 impl<'a> Flavor<'a> for ZeroPadded<'a> {
     type Remainder = ();
-    type Source = &'a [u8];
+    type PopError = UnexpectedEnd;
+    type FinalizeError = Infallible;
 
-    fn pop(&mut self) -> postcard::Result<u8> {
+    fn pop(&mut self) -> Result<u8, UnexpectedEnd> {
         if let Some((first, left)) = self.left.split_first() {
             self.left = left;
             return Ok(*first);
         }
-        self.zeros = self.zeros.checked_sub(1).ok_or(postcard::Error::DeserializeUnexpectedEnd)?;
+        self.zeros = self.zeros.checked_sub(1).ok_or(UnexpectedEnd)?;
         Ok(0)
     }
 
@@ -119,14 +125,13 @@ impl<'a> Flavor<'a> for ZeroPadded<'a> {
         Some(self.left.len())
     }
 
-    fn try_take_n(&mut self, count: usize) -> postcard::Result<&'a [u8]> {
-        let (taken, left) =
-            self.left.split_at_checked(count).ok_or(postcard::Error::DeserializeUnexpectedEnd)?;
+    fn try_take_n(&mut self, count: usize) -> Result<&'a [u8], UnexpectedEnd> {
+        let (taken, left) = self.left.split_at_checked(count).ok_or(UnexpectedEnd)?;
         self.left = left;
         Ok(taken)
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }
@@ -145,12 +150,12 @@ mod tests {
             [(1, "a").into(), (2, "b").into()]
                 .map(|g: Growing<(u32, &str)>| Growing::from((g.0.0, String::from(g.0.1)))),
         );
-        let bytes = postcard::to_allocvec(&earlier).expect("it can be written");
+        let bytes = postcard::to_vec(&earlier).expect("it can be written");
         let later: Later = postcard::from_bytes(&bytes).expect("what is missing has its default");
         assert_eq!(*later[1], (2, String::from("b"), None, Vec::new()));
         let mut later = later;
         *later[0].make_mut() = (1, String::from("a"), Some(7), Vec::from([8]));
-        let bytes = postcard::to_allocvec(&later).expect("it can be written");
+        let bytes = postcard::to_vec(&later).expect("it can be written");
         assert_eq!(postcard::from_bytes::<Earlier>(&bytes), Ok(earlier), "what is not known is left unread");
     }
     #[test]
@@ -162,11 +167,11 @@ mod tests {
             behind: u8,
         }
         let earlier = Outer { field: Some(7u8), behind: 9 };
-        let bytes = postcard::to_allocvec(&earlier).expect("it can be written");
+        let bytes = postcard::to_vec(&earlier).expect("it can be written");
         let later: Outer<(u8, u64)> = postcard::from_bytes(&bytes).expect("what is missing has its default");
         assert_eq!(later, Outer { field: Some((7, 0)), behind: 9 });
-        let bytes = postcard::to_allocvec(&later).expect("it can be written");
+        let bytes = postcard::to_vec(&later).expect("it can be written");
         assert_eq!(postcard::from_bytes(&bytes), Ok(earlier));
-        assert_eq!(postcard::to_allocvec(&Outer::<u8> { field: None, behind: 9 }), Ok(Vec::from([0, 9])));
+        assert_eq!(postcard::to_vec(&Outer::<u8> { field: None, behind: 9 }), Ok(Vec::from([0, 9])));
     }
 }

@@ -31,7 +31,7 @@ pub use block::{BlockError, BlockReply, BlockRequest, BlockResult, StatusRange};
 pub use deque_map::{DequeMap, DequeSet};
 pub use export::{ChapSecret, Export, ExportQuery, Exports, NOT_JOINED};
 pub use generation::Generation;
-pub use growing::{Growing, read_grown};
+pub use growing::{DecodeError, Growing, read_grown};
 pub use id::*;
 pub use journal::JournalFill;
 pub use link::RaisedLink;

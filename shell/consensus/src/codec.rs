@@ -11,8 +11,9 @@ use crate::recover::GroupGeneration;
 use crate::wire::Request;
 use holdfast_checksum::crc32c;
 use holdfast_cluster::Format;
-use holdfast_types::read_grown;
+use holdfast_types::{DecodeError, read_grown};
 use serde::{Serialize, de::DeserializeOwned};
+use std::convert::Infallible;
 use thiserror::Error;
 
 const HEAD_BYTES: usize = 5;
@@ -30,7 +31,9 @@ pub(crate) enum CodecError {
     Checksum,
     /// The checksum matches, but the payload is invalid.
     #[error("invalid content: {0}")]
-    Content(#[from] postcard::Error),
+    Content(#[from] DecodeError),
+    #[error("cannot be encoded: {0}")]
+    Encoding(#[from] postcard::SerializerError<Infallible, Infallible>),
 }
 
 /// Encodes a value that every build may read.
@@ -41,7 +44,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 /// Encodes a value that only builds supporting `format` may read.
 pub(crate) fn encode_in<T: Serialize>(format: Format, value: &T) -> Result<Vec<u8>, CodecError> {
     // An array is encoded without a length, so it only reserves the space for the header.
-    let mut bytes = postcard::to_allocvec(&([0u8; HEAD_BYTES], value))?;
+    let mut bytes = postcard::to_vec(&([0u8; HEAD_BYTES], value))?;
     let crc = crc32c(&bytes[HEAD_BYTES..]);
     bytes[0] = format.0;
     bytes[1..HEAD_BYTES].copy_from_slice(&crc.to_le_bytes());

@@ -163,6 +163,7 @@ pub(crate) struct Peer {
 const BACKOFF: Duration = Duration::from_millis(150);
 
 impl Peer {
+    #[expect(clippy::result_large_err, reason = "openraft chooses the type of the error")]
     async fn ask<E: std::error::Error>(
         &self,
         request: Request,

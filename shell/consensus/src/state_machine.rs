@@ -158,6 +158,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 /// Flushes a snapshot to disk and then makes it the current one. The order matters, because openraft purges
 /// the log entries that the current snapshot covers. With `replaces_log`, these entries are purged in the
 /// same transaction.
+#[expect(clippy::result_large_err, reason = "openraft chooses the type of the error")]
 async fn store(
     writer: &Writer,
     current: &parking_lot::Mutex<Option<StoredSnapshot>>,

@@ -93,9 +93,9 @@ impl JournalCopy {
             }
         };
         // A power cut may have torn the last line.
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
-        let bytes = [if last == [b'\n'] { &b""[..] } else { b"\n" }, &encode(entries)?].concat();
+        let bytes = [if last == *b"\n" { &b""[..] } else { b"\n" }, &encode(entries)?].concat();
         file.write_all(&bytes).and_then(|()| file.sync_data())
     }
 

@@ -54,6 +54,9 @@ pub enum PkiError {
     Make(#[from] rcgen::Error),
 }
 
+/// The algorithm of every key. The default of rcgen changes between its versions.
+static ALGORITHM: &SignatureAlgorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
+
 /// The validity period of a certificate, including both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
@@ -73,7 +76,7 @@ pub struct HostKey(KeyPair);
 
 impl HostKey {
     pub fn generate() -> Result<Self, PkiError> {
-        Ok(Self(KeyPair::generate()?))
+        Ok(Self(KeyPair::generate_for(ALGORITHM)?))
     }
     /// Returns the public key, which a joining host sends to obtain its certificate.
     pub fn public(&self) -> &[u8] {
@@ -106,7 +109,7 @@ impl PublicKeyData for PublicPoint<'_> {
         self.0
     }
     fn algorithm(&self) -> &'static SignatureAlgorithm {
-        &rcgen::PKCS_ECDSA_P256_SHA256
+        ALGORITHM
     }
 }
 
@@ -121,7 +124,7 @@ pub struct Authority {
 impl Authority {
     /// Creates the CA for a new cluster, or for a trust reset.
     pub fn create(cluster: ClusterId) -> Result<Self, PkiError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(ALGORITHM)?;
         let params = authority_params(cluster);
         let certificate = params.self_signed(&key)?;
         Ok(Self {

@@ -177,7 +177,7 @@ impl Identity {
         change(folder)?;
         let authority = read_certificate(&folder.join("ca.pem"))?;
         let (certificate, key) = read_pair(folder)?;
-        let certified = certified_key(&ring::default_provider(), certificate, &authority, &key)
+        let certified = certified_key(&provider(), certificate, &authority, &key)
             .map_err(|source| IdentityError::Tls { folder: folder.clone(), source })?;
         self.0.current.replace(certified);
         Ok(())
@@ -226,7 +226,7 @@ impl Identity {
     /// so a client that knows only the CA's hash can verify the server. Clients authenticate with a token.
     pub fn api_acceptor(&self) -> Result<Arc<ServerConfig>, IdentityError> {
         let tls = |source| IdentityError::Tls { folder: self.0.folder.clone(), source };
-        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(tls)?
             .with_no_client_auth()
@@ -312,12 +312,18 @@ pub(crate) fn roots(authority: &CertificateDer<'static>) -> Result<Arc<RootCertS
     Ok(Arc::new(roots))
 }
 
+/// Returns the crypto provider for all of TLS.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/decisions/0193)")]
+pub(crate) fn provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// Returns the crypto provider for connections between hosts. It prefers AES-128, which is secure enough and
 /// cheaper per replicated byte than AES-256.
 fn peer_provider() -> CryptoProvider {
     use ring::cipher_suite::{TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384};
     let cipher_suites = vec![TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384];
-    CryptoProvider { cipher_suites, ..ring::default_provider() }
+    CryptoProvider { cipher_suites, ..provider() }
 }
 
 fn client_config(
@@ -336,7 +342,7 @@ fn client_config(
 
 /// Returns a TLS client configuration without a client certificate. `verifier` checks the server.
 pub(crate) fn anonymous_client(verifier: Arc<dyn ServerCertVerifier>) -> Result<ClientConfig, rustls::Error> {
-    let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(verifier)

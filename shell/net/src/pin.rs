@@ -2,12 +2,13 @@
 //! token. It verifies a host's certificate chain against that hash and accepts any host of the cluster.
 
 use crate::ca::dns_names;
+use crate::identity::provider;
 use crate::identity::{anonymous_client, roots};
 use crate::name;
 use crate::signatures::signature_methods;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::{CertificateError, ClientConfig, Error};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::fmt;
@@ -38,7 +39,7 @@ impl CaPin {
 }
 
 pub fn sha256(data: &[u8]) -> [u8; 32] {
-    let digest = ::ring::digest::digest(&::ring::digest::SHA256, data);
+    let digest = ring::digest::digest(&ring::digest::SHA256, data);
     let mut out = [0; 32];
     out.copy_from_slice(digest.as_ref());
     out
@@ -46,16 +47,16 @@ pub fn sha256(data: &[u8]) -> [u8; 32] {
 
 /// Returns the HMAC-SHA-256 (RFC 2104) of `data` in hexadecimal.
 pub fn hmac_sha256(key: &[u8], data: &[u8]) -> String {
-    let key = ::ring::hmac::Key::new(::ring::hmac::HMAC_SHA256, key);
-    ::ring::hmac::sign(&key, data).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key);
+    ring::hmac::sign(&key, data).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Fills `out` with cryptographically secure random bytes.
 pub fn random(out: &mut [u8]) {
-    use ::ring::rand::SecureRandom;
+    use ring::rand::SecureRandom;
     // getrandom(2) cannot fail with these arguments on any supported kernel. A panic is better than a
     // guessable secret.
-    ::ring::rand::SystemRandom::new().fill(out).expect("the kernel gives random bytes");
+    ring::rand::SystemRandom::new().fill(out).expect("the kernel gives random bytes");
 }
 
 /// Compares two secrets in a time that does not depend on where they differ.
@@ -90,7 +91,7 @@ struct PinVerifier {
 
 impl PinVerifier {
     fn algorithms(&self) -> WebPkiSupportedAlgorithms {
-        ring::default_provider().signature_verification_algorithms
+        provider().signature_verification_algorithms
     }
 }
 
@@ -112,7 +113,7 @@ impl ServerCertVerifier for PinVerifier {
             .into_iter()
             .find(|n| name::parse_api_name(n).is_some())
             .ok_or(Error::InvalidCertificate(CertificateError::NotValidForName))?;
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(provider());
         let roots = roots(&authority.clone().into_owned())?;
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider)
             .build()

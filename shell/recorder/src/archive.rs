@@ -157,7 +157,7 @@ impl Archive {
         let mut content = Vec::new();
         for (number, record) in (0..).zip(self.hour.records()) {
             let mut block = Block::new(number);
-            block.push(&postcard::to_allocvec(&record).map_err(|error| io::Error::other(error.to_string()))?);
+            block.push(&postcard::to_vec(&record).map_err(|error| io::Error::other(error.to_string()))?);
             content.extend(block.bytes());
         }
         holdfast_atomic::write(&self.recorder.with_file_name(CURRENT_FILE), &content, 0o600)

@@ -92,7 +92,7 @@ fn parse(bytes: &[u8]) -> Option<(u64, &[u8])> {
 /// file may contain several versions of it. The longest version is the latest and wins.
 fn valid_blocks(file: &[u8]) -> BTreeMap<u64, &[u8]> {
     let mut blocks: BTreeMap<u64, &[u8]> = BTreeMap::new();
-    for (number, records) in file.chunks_exact(BLOCK_BYTES).filter_map(parse) {
+    for (number, records) in file.as_chunks::<BLOCK_BYTES>().0.iter().filter_map(|block| parse(block)) {
         let known = blocks.entry(number).or_default();
         if records.len() > known.len() {
             *known = records;
@@ -135,7 +135,7 @@ mod tests {
             ..Vitals::default()
         };
         let record = Record { at_ms: 7, data: RecordData::Vitals(vitals) };
-        let bytes = postcard::to_allocvec(&record).expect("it has a form");
+        let bytes = postcard::to_vec(&record).expect("it has a form");
         assert_eq!(bytes, [7, 0, 1, 2, 3, 4, 5, 6, 0, 0, 0, 0, 0, 0, 0, 0]);
         let mut block = Block::new(0x0102);
         assert!(block.push(&bytes));

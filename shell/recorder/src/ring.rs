@@ -53,7 +53,7 @@ impl Ring {
         let mut writes = Vec::new();
         for record in records {
             // Serialising these types to memory with postcard cannot fail.
-            let Ok(record) = postcard::to_allocvec(record) else { continue };
+            let Ok(record) = postcard::to_vec(record) else { continue };
             if !self.block.push(&record) && !self.block.is_empty() {
                 writes.push(self.final_write(&self.block));
                 self.block = Block::new(self.block.number.saturating_add(1));

@@ -2,7 +2,6 @@
 //!
 //! The hash is Argon2id (RFC 9106) with 19 MiB and two passes. Each hash names its parameters, so they can rise.
 
-use argon2::password_hash::SaltString;
 use argon2::{Argon2, PasswordHasher, PasswordVerifier};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::PasswordHash;
@@ -69,8 +68,7 @@ fn weakness(password: &str, names: &[&str]) -> Option<String> {
 fn hash(password: &str) -> argon2::password_hash::Result<PasswordHash> {
     let mut salt = [0; argon2::RECOMMENDED_SALT_LEN];
     random(&mut salt);
-    let salt = SaltString::encode_b64(&salt)?;
-    Ok(PasswordHash(Argon2::default().hash_password(password.as_bytes(), &salt)?.to_string()))
+    Ok(PasswordHash(Argon2::default().hash_password_with_salt(password.as_bytes(), &salt)?.to_string()))
 }
 
 async fn in_turn<T: Send + 'static>(

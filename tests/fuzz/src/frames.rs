@@ -59,7 +59,7 @@ pub fn run(input: &[u8]) -> usize {
     };
     let decoded = steps(input).filter(decodes).count();
     if let Some(map) = map {
-        let snapshot = postcard::to_allocvec(&map).expect("a map can be encoded");
+        let snapshot = postcard::to_vec(&map).expect("a map can be encoded");
         assert_eq!(read_grown(&snapshot), Ok(map), "a snapshot changes the map");
     }
     decoded
@@ -316,7 +316,7 @@ fn replication_seeds() -> Vec<Script> {
 
 /// Returns valid commands, alone and in pairs, and outlines of the other variants.
 fn command_seeds() -> Vec<Script> {
-    let encode = |command: &Command| postcard::to_allocvec(command).expect("a command can be encoded");
+    let encode = |command: &Command| postcard::to_vec(command).expect("a command can be encoded");
     let mut seeds = Vec::from_iter(valid_commands().iter().map(|command| single(COMMAND, &encode(command))));
     let pairs = command_pairs();
     seeds.extend(pairs.iter().map(|[a, b]| single(COMMAND, &encode(a)).step(COMMAND, &encode(b))));

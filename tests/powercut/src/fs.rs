@@ -6,9 +6,10 @@ use crate::{
 };
 use bytes::Bytes;
 use fuser::{
-    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
-    KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, KernelConfig,
+    LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr,
+    WriteFlags,
 };
 use rustix::fs::{FallocateFlags, OFlags, statvfs};
 use std::{
@@ -112,13 +113,13 @@ impl PowerFs {
         Ok(())
     }
 
-    fn change(&self, ino: INodeNo, mode: Option<u32>, size: Option<u64>) -> Answer<FileAttr> {
+    fn change(&self, ino: INodeNo, mode: Option<Mode>, size: Option<u64>) -> Answer<FileAttr> {
         let state = self.shared.state();
         powered(&state)?;
         if let Some(drive) = state.files.get(&ino.0) {
             let mut drive = drive.lock();
             if let Some(mode) = mode {
-                drive.backing().set_permissions(Permissions::from_mode(mode & 0o777))?;
+                drive.backing().set_permissions(Permissions::from_mode(u32::from(mode.bits()) & 0o777))?;
             }
             if let Some(size) = size {
                 drive.set_size(size)?;
@@ -167,8 +168,7 @@ fn attributes(ino: u64, kind: FileType, size: u64, meta: &std::fs::Metadata) -> 
 
 impl Filesystem for PowerFs {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // Ignore errors: an old kernel without these features is slower but still correct.
-        let _ = config.add_capabilities(InitFlags::FUSE_ASYNC_DIO);
+        // Ignore an error: an old kernel with a lower limit is slower but still correct.
         let _ = config.set_max_background(BACKGROUND_MAX);
         Ok(())
     }
@@ -191,21 +191,12 @@ impl Filesystem for PowerFs {
         &self,
         _req: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        _uid: Option<u32>,
-        _gid: Option<u32>,
-        size: Option<u64>,
-        _atime: Option<TimeOrNow>,
-        _mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        changes: SetAttr,
         _fh: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<fuser::BsdFileFlags>,
+        _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
-        match self.change(ino, mode, size) {
+        match self.change(ino, changes.mode, changes.size) {
             Ok(attr) => reply.attr(&NO_CACHE, &attr),
             Err(e) => reply.error(e),
         }
@@ -216,12 +207,15 @@ impl Filesystem for PowerFs {
         _req: &Request,
         _parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        _flags: i32,
+        mode: Mode,
+        umask: Mode,
+        _flags: OpenFlags,
+        _kill_suid_gid: bool,
+        _owner: Owner,
+        _security_contexts: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        match self.make(name, mode & !umask) {
+        match self.make(name, (mode - umask).bits().into()) {
             Ok((attr, life)) => reply.created(&NO_CACHE, &attr, Generation(0), FileHandle(life), OPEN_FLAGS),
             Err(e) => reply.error(e),
         }
@@ -239,13 +233,14 @@ impl Filesystem for PowerFs {
         _newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
+        _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let done = if flags.is_empty() { self.move_over(name, newname) } else { Err(Errno::EINVAL) };
         finish(done, reply);
     }
 
-    fn open(&self, _req: &Request, _ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _req: &Request, _ino: INodeNo, _flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
         let state = self.shared.state();
         match powered(&state) {
             Ok(()) => reply.opened(FileHandle(state.life), OPEN_FLAGS),
@@ -323,10 +318,10 @@ impl Filesystem for PowerFs {
         fh: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: fuser::FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        finish(self.reserve(ino, fh, offset, length, mode), reply);
+        finish(self.reserve(ino, fh, offset, length, mode.bits()), reply);
     }
 
     fn readdir(

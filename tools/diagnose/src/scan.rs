@@ -285,7 +285,8 @@ impl<'r> Scanner<'r> {
             self.report.bytes += n as u64;
             carry.extend_from_slice(&raw[..n]);
             let whole = carry.len() / wtmp::RECORD_LEN * wtmp::RECORD_LEN;
-            for record in carry[..whole].chunks_exact(wtmp::RECORD_LEN).filter_map(wtmp::parse_record) {
+            let (records, _) = carry.as_chunks::<{ wtmp::RECORD_LEN }>();
+            for record in records.iter().filter_map(|record| wtmp::parse_record(record)) {
                 if self.report.wtmp.len() < MAX_RECORDS {
                     self.report.wtmp.push(record);
                 }

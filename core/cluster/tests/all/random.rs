@@ -476,7 +476,7 @@ fn is_left(map: &ClusterMap, copy: &ReplicaRef) -> bool {
 fn check_index(map: &ClusterMap) {
     assert_eq!(map.segments, map.segments.values().cloned().collect(), "the index differs from a new one");
     let plain: BTreeMap<_, _> = map.segments.values().map(|info| (info.key.segment, info)).collect();
-    assert_eq!(postcard::to_allocvec(&map.segments), postcard::to_allocvec(&plain), "the stored form");
+    assert_eq!(postcard::to_vec(&map.segments), postcard::to_vec(&plain), "the stored form");
     let unsettled: BTreeSet<_> = map.unsettled_segments().map(|info| info.key).collect();
     let to_repair: BTreeSet<_> = map.segments_to_repair().map(|info| info.key).collect();
     let to_check: BTreeSet<_> = map.segments_to_check().map(|info| info.key).collect();
@@ -586,7 +586,7 @@ proptest! {
                 prop_assert_eq!(apply(&mut a, command.clone()), apply(&mut b, command));
             }
         }
-        let bytes = |m: &ClusterMap| postcard::to_allocvec(m).expect("it can be written");
+        let bytes = |m: &ClusterMap| postcard::to_vec(m).expect("it can be written");
         prop_assert_eq!(bytes(&a), bytes(&b));
     }
 }

@@ -461,7 +461,9 @@ fn intact(record: &Record) -> bool {
             w.data.len() == w.range.bytes()
                 && w.checksums.len() == w.range.count as usize
                 && w.data
-                    .chunks_exact(BLOCK_BYTES)
+                    .as_chunks::<BLOCK_BYTES>()
+                    .0
+                    .iter()
                     .zip(w.checksums.iter())
                     .all(|(block, checksum)| block_checksum(block) == *checksum)
         }

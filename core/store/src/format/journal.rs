@@ -135,7 +135,7 @@ fn put_entry(out: &mut Vec<u8>, key: SegmentKey, (kind, flags): (u8, u8), body: 
 }
 
 fn put_postcard(out: &mut Vec<u8>, value: &impl Serialize) {
-    match postcard::to_allocvec(value) {
+    match postcard::to_vec(value) {
         Ok(bytes) => out.bytes(&bytes),
         // Serialising plain numbers and maps into a vector cannot fail.
         Err(_) => unreachable!("an entry has no part that cannot be encoded"),
@@ -514,10 +514,10 @@ impl Batch {
 
 /// Returns the blocks of `data` that do not match the write's checksums.
 fn bad_blocks<'a>(w: &'a WriteData, data: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-    let blocks = data.chunks_exact(BLOCK_BYTES).zip(w.checksums.iter());
+    let blocks = data.as_chunks::<BLOCK_BYTES>().0.iter().zip(w.checksums.iter());
     blocks
-        .filter(|(block, checksum)| holdfast_checksum::block_checksum(block) != **checksum)
-        .map(|(block, _)| block)
+        .filter(|(block, checksum)| holdfast_checksum::block_checksum(*block) != **checksum)
+        .map(|(block, _)| block.as_slice())
 }
 
 /// Returns true if `data` has the full length of the write and matches its checksums.

@@ -60,8 +60,8 @@ pub(crate) struct TableRow {
 }
 
 impl TableRow {
-    pub(crate) fn append_to(&self, rows: Vec<u8>) -> Vec<u8> {
-        postcard::to_extend(self, rows).unwrap_or_else(|_| unreachable!("a row has only numbers and lists"))
+    pub(crate) fn append_to(&self, rows: &mut Vec<u8>) {
+        postcard::to_extend(self, rows).unwrap_or_else(|_| unreachable!("a row has only numbers and lists"));
     }
 
     /// Decodes the rows of a part.

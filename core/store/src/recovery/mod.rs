@@ -447,7 +447,7 @@ impl Found {
         // A failed write can destroy the sequence number by which a torn slot is recognised.
         let durable = if self.has_failed { 0 } else { self.recovered.pages_durable };
 
-        for (number, both) in (first..).zip(data.chunks_exact(PAGE_BYTES as usize)) {
+        for (number, both) in (first..).zip(data.as_chunks::<{ PAGE_BYTES as usize }>().0) {
             let slots = [&both[..BLOCK_BYTES], &both[BLOCK_BYTES..]];
             let mut verdict = evaluate_slots(slots, self.superblock.format_nonce, durable);
             for (slot, repair) in core::mem::take(&mut verdict.repairs) {

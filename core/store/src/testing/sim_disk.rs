@@ -202,7 +202,7 @@ impl SimDisk {
         }
 
         let is_whole = self.rng.one_in(3);
-        let blocks = data.iter().flat_map(|piece| piece.chunks_exact(BLOCK_BYTES));
+        let blocks = data.iter().flat_map(|piece| piece.as_chunks::<BLOCK_BYTES>().0);
         for (block, new) in (offset / BLOCK_BYTES as u64..).zip(blocks) {
             let mut content = self.peek(block);
             let written = if is_whole { SECTORS } else { self.rng.below(SECTORS as u64 + 1) as usize };
@@ -268,7 +268,7 @@ impl SimDisk {
         let mut block = first;
         for piece in data {
             assert!(piece.len().is_multiple_of(BLOCK_BYTES), "pieces are whole blocks");
-            for chunk in piece.chunks_exact(BLOCK_BYTES) {
+            for chunk in piece.as_chunks::<BLOCK_BYTES>().0 {
                 let content = piece.slice_ref(chunk);
                 self.current.insert(block, content.clone());
                 self.volatile.push((block, content));

@@ -152,7 +152,7 @@ fn small_writes_into_a_stream_win_where_they_are_newer() {
     put(&mut rig, write(1, 5, STEP * 2, STEP));
     for step in 0..3 {
         let data = joined(rig.run(key(0), read(0, STEP * 3)));
-        for (block, got) in (0..STEP * 3).zip(data.chunks_exact(BLOCK_BYTES)) {
+        for (block, got) in (0..STEP * 3).zip(data.as_chunks::<BLOCK_BYTES>().0) {
             let lsn = match block {
                 5 => 2,
                 _ => [1, 3, 5][(block / STEP) as usize],

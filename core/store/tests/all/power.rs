@@ -56,9 +56,9 @@ impl Model {
     }
 
     fn check_read(&self, range: BlockRange, commits: RangeInclusive<u64>, data: &[u8]) {
-        for (block, got) in range.blocks().zip(data.chunks_exact(BLOCK_BYTES)) {
+        for (block, got) in range.blocks().zip(data.as_chunks::<BLOCK_BYTES>().0) {
             let fits = commits.clone().any(|commit| match holder(&self.log, block.0, commit) {
-                Some(lsn) => got == content(block.0, 1, lsn),
+                Some(lsn) => got[..] == content(block.0, 1, lsn),
                 None => got.iter().all(|b| *b == 0),
             });
             assert!(fits, "block {} at commits {commits:?}: {:?}", block.0, &got[..8]);

@@ -60,7 +60,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let mut entries = Vec::new();
         let mut bytes = 0;
         for (_, entry) in self.memory.lock().log.range(start..end) {
-            bytes += postcard::experimental::serialized_size(entry).unwrap_or_default();
+            bytes += postcard::serialized_size(entry).unwrap_or_default();
             if bytes > MAX_COMMAND_BYTES && !entries.is_empty() {
                 break;
             }

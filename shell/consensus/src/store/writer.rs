@@ -418,7 +418,7 @@ fn commit(database: &Database, jobs: &[Job], number: u64) -> Result<(), Failure>
                 #[cfg(test)]
                 WriteOp::Panic(left) => {
                     use std::sync::atomic::Ordering::Relaxed;
-                    let is_left = left.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok();
+                    let is_left = left.try_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok();
                     assert!(!is_left, "the library gives up");
                 }
             }

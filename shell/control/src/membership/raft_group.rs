@@ -270,7 +270,7 @@ pub async fn report_reversions(shared: Arc<Shared>) -> anyhow::Result<()> {
 pub async fn notice_removal(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut standing = shared.control.membership_status();
     let asking = async {
-        for turn in 0.. {
+        for turn in 0..usize::MAX {
             sleep(REMOVAL_CHECK_INTERVAL).await;
             let heard = shared.peers.heartbeats().last_received();
             if heard.values().all(|at| at.elapsed() >= REMOVAL_CHECK_INTERVAL) {

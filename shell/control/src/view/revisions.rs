@@ -12,7 +12,7 @@ use serde::Serialize;
 /// Returns the revision of the object `id` with these settings.
 fn revision(id: u64, settings: &impl Serialize) -> String {
     // Serialising plain fields cannot fail.
-    let bytes = postcard::to_extend(settings, Vec::with_capacity(128)).unwrap_or_default();
+    let bytes = postcard::to_vec(settings).unwrap_or_default();
     format!("{id}-{:08x}", crc32c(&bytes))
 }
 

@@ -17,8 +17,8 @@ const REAL_ONLY: [&str; 4] = [
 #[test]
 fn the_model_of_qemu_passes_the_same_tests() {
     let tests = std::env::current_exe().unwrap();
-    let model = tests.parent().unwrap().with_file_name("qemu-model");
-    assert!(model.exists(), "build {} first", model.display());
+    let mut candidates = tests.ancestors().map(|folder| folder.join("qemu-model"));
+    let model = candidates.find(|path| path.exists()).expect("build the program qemu-model first");
     let folder = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(model, folder.path().join("qemu-system-x86_64")).unwrap();
 

@@ -32,7 +32,7 @@ pub(super) fn status(shared: &Shared, map: &ClusterMap) -> HaStatus {
         }
     }
     HaStatus {
-        disarmed_until_ms: Some(map.disarmed_until.as_millis()).filter(|_| map.disarmed_until > now),
+        disarmed_until_ms: (map.disarmed_until > now).then(|| map.disarmed_until.as_millis()),
         takeover_seconds: map.takeover_time().as_millis() / 1000,
         unprotected_vms: losses,
         is_shut_down: map.is_shut_down(),

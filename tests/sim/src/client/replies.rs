@@ -28,7 +28,7 @@ pub(crate) fn value_of(cell: &[u8]) -> Result<Value, Failure> {
     if cell[8..] == cell[..cell.len() - 8] {
         return Ok(word(&cell[..8]));
     }
-    let words: Vec<Value> = cell.chunks_exact(8).map(word).collect();
+    let words: Vec<Value> = cell.as_chunks::<8>().0.iter().map(|bytes| word(bytes)).collect();
     Err(Failure::new(Checker::Linearizability, format!("a read returned a torn cell: {words:?}")))
 }
 

@@ -19,10 +19,10 @@ static MESSAGE: LazyLock<Shape> = LazyLock::new(|| Schema::new(TYPES, "data").sh
 
 /// Panics unless a host of version 0.1 would have the same map, and could read the answer of the command that led to it.
 pub(crate) fn assert_step_is_read(map: &ClusterMap, answer: &Result<CommandResult, CommandError>) {
-    let encoded = postcard::to_allocvec(map).expect("memory can be written");
+    let encoded = postcard::to_vec(map).expect("memory can be written");
     assert_eq!(MAP.check(&encoded), Ok(()), "version 0.1 would have another map");
 
-    let encoded = postcard::to_allocvec(answer).expect("memory can be written");
+    let encoded = postcard::to_vec(answer).expect("memory can be written");
     assert_eq!(ANSWER.check(&encoded), Ok(()), "version 0.1 cannot read {answer:?}");
 }
 

@@ -146,7 +146,7 @@ fn split_list(list: &str) -> impl Iterator<Item = &str> {
 }
 
 fn varint(number: usize) -> Vec<u8> {
-    postcard::to_allocvec(&number).expect("memory can be written")
+    postcard::to_vec(&number).expect("memory can be written")
 }
 
 fn take_varint(bytes: &mut &[u8]) -> Result<u128, String> {

@@ -87,7 +87,7 @@ fn the_data_directory_disk_backups_and_guard_history_of_each_release_are_read() 
             assert_same_meaning(&format!("{release}/map.txt"), &text(&map));
 
             let released = Schema::new(&read(&format!("{release}/types.txt")), "map").shape("ClusterMap");
-            let encoded = postcard::to_allocvec(&map).expect("memory can be written");
+            let encoded = postcard::to_vec(&map).expect("memory can be written");
             assert_eq!(released.check(&encoded), Ok(()), "{release} makes another map of its log; {ADVICE}");
 
             script("check", &release);

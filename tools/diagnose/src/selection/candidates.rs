@@ -183,7 +183,7 @@ pub fn weigh(input: Input<'_>) -> Vec<Candidate<'_>> {
     }
 
     lines.retain(|candidate| {
-        let period = Some((candidate.from, candidate.to)).filter(|_| candidate.axis == Axis::Clock);
+        let period = (candidate.axis == Axis::Clock).then_some((candidate.from, candidate.to));
         input.window.overlaps(&candidate.host, period.map(|it| it.0), period.map(|it| it.1))
     });
     lines

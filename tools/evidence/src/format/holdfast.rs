@@ -91,7 +91,7 @@ pub(super) fn json(line: &[u8]) -> Option<Record<'_>> {
 impl Record<'_> {
     /// Returns the level of an event of Holdfast or of a line of its daemon. In a journal, a time may precede the level.
     pub fn holdfast_level(&self) -> Option<Level> {
-        let message = Some(self.message).filter(|_| self.program == PROGRAM)?;
+        let message = (self.program == PROGRAM).then_some(self.message)?;
         let words = message.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
         let of_text = words.clone().zip(words.skip(1)).take(2).find(|(level, after)| is_text(level, after));
         of_text.map_or_else(|| Level::of_message(message), |(level, _)| Level::of_name(level))

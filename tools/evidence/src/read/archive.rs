@@ -335,7 +335,8 @@ pub(super) fn zip<R: Read + Seek>(worker: &Worker<'_>, path: &str, body: R, dept
             }
         };
 
-        let name = member_name(worker, &folder, entry.name());
+        let raw_name = entry.name().unwrap_or_else(|_| String::from_utf8_lossy(entry.name_raw()));
+        let name = member_name(worker, &folder, &raw_name);
         if !worker.count_file(&name) {
             return;
         }

@@ -685,7 +685,7 @@ fn chap_secrets_are_bounded_and_never_printed() {
 fn the_map_survives_being_written_and_read() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 4 << 30, 3));
-    let bytes = postcard::to_allocvec(&map).expect("it can be written");
+    let bytes = postcard::to_vec(&map).expect("it can be written");
     assert_eq!(postcard::from_bytes::<ClusterMap>(&bytes), Ok(map));
 }
 
