@@ -26,13 +26,15 @@ base() { echo "$target/package/base-$1-$(cksum <<<"$INCLUDED" | cut -d ' ' -f 1)
 
 apt() { local where=$1; shift; "$where" apt-get -q -y -o APT::Sandbox::User=root "$@"; }
 install() { apt "$1" install --reinstall holdfast; }
-# Succeeds if apt refuses the repository while this file of it has one more byte.
+# Succeeds if apt refuses the repository while these files of it have one more byte.
 refuses_changed() {
-    echo >>"$root$SIGNED/$1"
+    local file
+    for file; do echo >>"$root$SIGNED/$file"; done
     rm -f "$root"/var/lib/apt/lists/*signed*
     { apt offline update --error-on=any && apt offline install --download-only holdfast; } 2>&1 | tee "$work/refusal" && return 1
-    truncate -s -1 "$root$SIGNED/$1"
-    grep -iE 'Hash Sum mismatch|unexpected size' "$work/refusal"
+    truncate -s -1 "${@/#/$root$SIGNED/}"
+    # The apt of Debian 13 names no reason for a local file.
+    grep -F "Failed to fetch copy:$SIGNED/" "$work/refusal"
 }
 archives_are_signed() (
     gpg --dearmor <"$signed/holdfast.asc" >"$work/key.gpg" && cd "$signed/downloads" &&
@@ -226,7 +228,8 @@ test_release() {
     cp "$root"/etc/apt/trusted.gpg.d/debian-archive-"$1"-stable.asc "$root$KEY"
     check "apt refuses the repository under another key" not apt offline update --error-on=any
     cp "$signed/holdfast.asc" "$root$KEY"
-    check "apt refuses a changed list of packages" refuses_changed Packages.gz
+    # If only one form of the list is changed, apt may take the other.
+    check "apt refuses a changed list of packages" refuses_changed Packages Packages.gz
     check "apt refuses a changed package" refuses_changed "pool/${package##*/}"
     check "apt accepts the repository" apt offline update --error-on=any
     check "the archives of the provider and the collection are signed" archives_are_signed
