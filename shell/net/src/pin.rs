@@ -2,8 +2,7 @@
 //! token. It verifies a host's certificate chain against that hash and accepts any host of the cluster.
 
 use crate::ca::dns_names;
-use crate::identity::provider;
-use crate::identity::{anonymous_client, roots};
+use crate::identity::{anonymous_client, provider, roots};
 use crate::name;
 use crate::signatures::signature_methods;
 use rustls::client::WebPkiServerVerifier;
