@@ -2,6 +2,9 @@
 //!
 //! The driver closes the connection to the target when the procedure ends. The target process then exits, unless
 //! it has received all memory.
+//!
+//! If one side of a migration gives up, the other side fails too, and the task keeps the first error that is reported.
+//! The source therefore reports its own reason before it cancels, and lets the target report first if the connection ends.
 
 use crate::fencing::Fences;
 use crate::{Context, Fallible, Procedure, Reply};
@@ -14,6 +17,8 @@ use holdfast_vm::{CONVERGE_MINUTES, MemoryTransfer, downtime_limit_ms};
 
 /// Time to wait for the target host to report why it rejected the guest.
 const TARGET_ERROR_WAIT: Duration = Duration::from_secs(3);
+/// Time for which the source waits for the report of its own failure. The guest may be paused meanwhile.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time for which a paused guest waits for its TPM, before it resumes on the source.
 const TPM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time without progress of the disks' handover, after which the paused guest resumes on the source.
@@ -22,7 +27,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The work that a migration leaves to its driver.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum MigrationAction {
     /// Connects to the target process, waiting until it has started.
     Connect(Reply<Fallible>),
@@ -40,6 +45,11 @@ pub enum MigrationAction {
     AwaitUnresponsive(Reply),
     /// Makes QEMU send the rest of the memory. An error means that nothing was sent.
     SwitchOver(Reply<Fallible>),
+    /// Proposes once that the task fails with this error.
+    ReportFailure {
+        error: MigrationError,
+        reply: Reply,
+    },
     /// Asks whether the guest must stay paused, because another host may restart its VM.
     IsHeldPaused(Reply<bool>),
     /// Cancels the transfer, and resumes the guest.
@@ -55,6 +65,10 @@ pub enum MigrationError {
     Unresponsive,
     #[error("its TPM did not answer in time: the VM stays on its host")]
     TpmTimedOut,
+    #[error(
+        "a disk error has paused the guest, and its pvscsi disks cannot migrate until that error is gone"
+    )]
+    PvscsiRequestFailed,
     #[error("{0}")]
     Connection(String),
     #[error("{0}")]
@@ -100,6 +114,10 @@ enum State {
     AwaitingArrival {
         paused_at: Time,
     },
+    Reporting {
+        error: MigrationError,
+        until: Time,
+    },
     Failed(MigrationError),
     Resuming(MigrationError),
 }
@@ -124,6 +142,7 @@ impl Procedure for SendVm {
     fn advance(&mut self, cx: &mut Context<'_, MigrationAction>) -> Poll<Self::Outcome> {
         let migration = &self.migration;
         let now = cx.now;
+        let give_up = |error| State::Reporting { error, until: now + REPORT_TIMEOUT };
 
         Poll::Ready(loop {
             self.state = match &mut self.state {
@@ -131,18 +150,18 @@ impl Procedure for SendVm {
                     State::Failed(MigrationError::Aborted)
                 }
                 State::Copying(_) if cx.act(MigrationAction::AwaitUnresponsive).is_ready() => {
-                    State::Failed(MigrationError::Unresponsive)
+                    give_up(MigrationError::Unresponsive)
                 }
                 State::Copying(precopy) => match ready!(precopy.advance(cx)) {
                     Ok(()) => State::HandingOver {
                         paused_at: precopy.paused_at.unwrap_or(now),
                         step: Handover::Proposing { until: now + HANDOVER_TIMEOUT },
                     },
-                    Err(error) => State::Failed(error),
+                    Err(error) => give_up(error),
                 },
                 State::HandingOver { paused_at, step } => match ready!(step.advance(cx, migration)) {
                     Ok(()) => State::SwitchingOver { paused_at: *paused_at },
-                    Err(error) => State::Failed(error),
+                    Err(error) => give_up(error),
                 },
                 // QEMU may block on the connection before it has answered.
                 State::SwitchingOver { .. } if cx.act(MigrationAction::AwaitUnresponsive).is_ready() => {
@@ -151,7 +170,7 @@ impl Procedure for SendVm {
                 State::SwitchingOver { paused_at } => {
                     match ready!(command_qemu(cx, MigrationAction::SwitchOver)) {
                         Ok(()) => State::AwaitingArrival { paused_at: *paused_at },
-                        Err(error) => State::Failed(error),
+                        Err(error) => give_up(error),
                     }
                 }
                 State::AwaitingArrival { paused_at } => match migration.state(cx.map) {
@@ -165,6 +184,14 @@ impl Procedure for SendVm {
                     }
                     MigrationState::Aborted => break Err(MigrationError::NotReceived),
                 },
+                State::Reporting { error, until } => {
+                    if !cx.has_passed(*until) {
+                        ready!(
+                            cx.act(|reply| MigrationAction::ReportFailure { error: error.clone(), reply })
+                        );
+                    }
+                    State::Failed(error.clone())
+                }
                 // If this host is cut off or its QEMU hangs, the agent resumes the guest later.
                 State::Failed(error) => {
                     let is_held_paused = ready!(cx.act(MigrationAction::IsHeldPaused));
@@ -239,7 +266,11 @@ impl Precopy {
                         }
                         CopyStep::Waiting { until: cx.now + PROGRESS_INTERVAL }
                     }
-                    MemoryTransfer::Failed(why) => break Err(MigrationError::Qemu(why)),
+                    MemoryTransfer::PvscsiRequestFailed => break Err(MigrationError::PvscsiRequestFailed),
+                    // QEMU has resumed the guest by itself.
+                    MemoryTransfer::Failed(why) => {
+                        CopyStep::Rejected { why, until: cx.now + TARGET_ERROR_WAIT }
+                    }
                     MemoryTransfer::Copying { is_repeating, .. } => self.pace(cx.now, is_repeating)?,
                     _ => break Err(MigrationError::NoPause),
                 },
@@ -315,4 +346,79 @@ fn command_qemu<T: 'static>(
     action: impl Fn(Reply<Fallible<T>>) -> MigrationAction,
 ) -> Poll<Result<T, MigrationError>> {
     cx.act(action).map_err(MigrationError::Qemu)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Order, Output, Running};
+    use alloc::{format, vec};
+    use holdfast_cluster::{ClusterMap, Migration, Vm, VmRun};
+    use holdfast_types::VmId;
+
+    /// Migrates a guest whose QEMU always answers with `progress`. Returns the reports and cancellations, each with its
+    /// time in milliseconds. Without a quorum, a report gets no answer.
+    fn give_up_on(progress: &MemoryTransfer, has_quorum: bool) -> Vec<String> {
+        let target = Migration::default();
+        let vm = Vm { id: VmId(1), run: Some(VmRun::default()), migration: Some(target), ..Vm::default() };
+        let mut map = ClusterMap::default();
+        map.vms.insert(vm.id, vm.into());
+        let migration = OutgoingMigration::of_task(&map, target.task).expect("the VM migrates");
+
+        let mut now = Time(0);
+        let mut running = Running::new(SendVm::new(now, migration));
+        let mut answers = vec![];
+        let mut seen = vec![];
+        loop {
+            let mut outputs = vec![];
+            if running.handle(now, &map, answers.pop(), &mut outputs).is_some() {
+                return seen;
+            }
+
+            let at = now.since(Time(0)).as_millis();
+            for output in outputs {
+                let Output::Start(_, Order::Act(action)) = output else { continue };
+                match action {
+                    MigrationAction::Connect(reply) | MigrationAction::SendMemory(reply) => {
+                        answers.push(reply.with(Ok(())));
+                    }
+                    MigrationAction::QueryProgress(reply) => answers.push(reply.with(Ok(progress.clone()))),
+                    MigrationAction::IsHeldPaused(reply) => answers.push(reply.with(false)),
+                    MigrationAction::ReportFailure { error, reply } => {
+                        seen.push(format!("{at} {error:?}"));
+                        answers.extend(has_quorum.then(|| reply.done()));
+                    }
+                    MigrationAction::Cancel(reply) => {
+                        seen.push(format!("{at} cancel"));
+                        answers.push(reply.with(Ok(())));
+                    }
+                    _ => {}
+                }
+            }
+
+            if answers.is_empty() {
+                now = running.next_timer().expect("the procedure does not hang");
+            }
+        }
+    }
+
+    #[test]
+    fn the_source_reports_its_reason_before_the_cancellation_ends_the_target() {
+        assert_eq!(give_up_on(&MemoryTransfer::AwaitingTpm, true), ["3000 TpmTimedOut", "3000 cancel"]);
+        assert_eq!(
+            give_up_on(&MemoryTransfer::PvscsiRequestFailed, true),
+            ["0 PvscsiRequestFailed", "0 cancel"]
+        );
+    }
+
+    #[test]
+    fn a_report_without_a_quorum_delays_the_paused_guest_only_briefly() {
+        assert_eq!(give_up_on(&MemoryTransfer::AwaitingTpm, false), ["3000 TpmTimedOut", "3300 cancel"]);
+    }
+
+    #[test]
+    fn the_target_gets_time_to_say_why_it_closed_the_connection() {
+        let broken = MemoryTransfer::Failed("Broken pipe".into());
+        assert_eq!(give_up_on(&broken, true), ["3000 Connection(\"Broken pipe\")", "3000 cancel"]);
+    }
 }

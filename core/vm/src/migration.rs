@@ -87,6 +87,8 @@ pub enum MemoryTransfer {
     },
     /// The guest is paused, but its TPM is not ready for the switchover.
     AwaitingTpm,
+    /// The guest is paused, and has a failed request on a PVSCSI controller. The switchover would make QEMU abort.
+    PvscsiRequestFailed,
     /// The guest is paused until the source is told to continue the migration.
     PreSwitchover,
     /// The target has received all memory.

@@ -53,9 +53,9 @@ impl Process {
         Ok(match MemoryTransfer::from_response(&answer) {
             // QEMU has waited for the disks, but not for the TPM. Its last command may still need the volume.
             MemoryTransfer::PreSwitchover if self.is_tpm_busy().await? => MemoryTransfer::AwaitingTpm,
-            MemoryTransfer::PreSwitchover if self.may_have_failed_pvscsi_request().await? => MemoryTransfer::Failed(
-                "a disk error has paused the guest, and its pvscsi disks cannot migrate until that error is gone".into(),
-            ),
+            MemoryTransfer::PreSwitchover if self.may_have_failed_pvscsi_request().await? => {
+                MemoryTransfer::PvscsiRequestFailed
+            }
             transfer => transfer,
         })
     }

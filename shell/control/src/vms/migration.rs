@@ -6,17 +6,18 @@
 
 use super::{LocalVms, remote};
 use crate::procedures::drive;
-use crate::{RETRY_DELAY, Shared};
+use crate::tasks::TASK_FAILED;
+use crate::{RETRY_DELAY, Shared, unix_seconds};
 use anyhow::{Context, ensure};
 use holdfast_agent::OutgoingMigration;
 use holdfast_api::tasks::Progress;
-use holdfast_cluster::{ClusterMap, Format, Migration};
+use holdfast_cluster::{ClusterMap, Command, Format, Migration, TaskCommand};
 use holdfast_data::boot_time;
 use holdfast_events::VmEvent;
 use holdfast_net::stripes::{Carriers, Limit, THREADS, Transfer};
 use holdfast_net::{Accepted, HostStream, Purpose};
 use holdfast_procedures::Answer;
-use holdfast_procedures::migration::{Migrated, MigrationAction, SendVm};
+use holdfast_procedures::migration::{Migrated, MigrationAction, MigrationError, SendVm};
 use holdfast_qemu::Process;
 use holdfast_types::{HostId, PeerPath, ProcessId};
 use holdfast_vm::{Event, Lifecycle, MemoryTransfer, PauseReason, StreamEnd};
@@ -103,9 +104,21 @@ impl Source<'_> {
                 reply.done()
             }
             MigrationAction::SwitchOver(reply) => reply.with_result(process.switch_over().await),
+            MigrationAction::ReportFailure { error, reply } => {
+                self.report_failure(&error).await;
+                reply.done()
+            }
             MigrationAction::IsHeldPaused(reply) => reply.with(self.vms.holds_paused(self.migration.source)),
             MigrationAction::Cancel(reply) => reply.with_result(self.cancel().await),
         }
+    }
+
+    /// Ignores a failed proposal, because the end of the task is reported again until it is recorded.
+    async fn report_failure(&self, error: &MigrationError) {
+        let format = self.shared.map().format;
+        let task = self.migration.target.task;
+        let failure = TaskCommand::failure(format, task, error.to_string(), TASK_FAILED, unix_seconds());
+        _ = self.shared.control.propose(Command::Task(failure)).await;
     }
 
     /// Cancels the migration and resumes the guest, which may not have run yet.
@@ -167,6 +180,10 @@ impl Source<'_> {
             // A limit would only prolong the pause of a guest that waits for the rest of its memory.
             running
                 .set_limit(self.limit().filter(|_| matches!(transfer, Ok(MemoryTransfer::Copying { .. }))));
+        }
+        if let Ok(MemoryTransfer::Failed(why)) = &transfer {
+            // The task may get the target's error instead.
+            tracing::warn!(vm = self.migration.name, why, "QEMU has ended a migration");
         }
         if let Ok(MemoryTransfer::Copying { done, total, .. }) = transfer {
             self.shared.tasks.set_progress(self.migration.target.task, Progress::new(done, total));

@@ -200,8 +200,7 @@ async fn a_failed_pvscsi_request_ends_the_migration_and_not_the_guest() {
     tokio::spawn(async move { tokio::io::copy(&mut memory, &mut tokio::io::sink()).await });
     let progress = async || source.migration_progress().await.unwrap();
     until("the memory is sent", async || !matches!(progress().await, MemoryTransfer::Copying { .. })).await;
-    let outcome = progress().await;
-    assert!(matches!(&outcome, MemoryTransfer::Failed(why) if why.contains("pvscsi")), "{outcome:?}");
+    assert_eq!(progress().await, MemoryTransfer::PvscsiRequestFailed);
 
     // QEMU has survived. The resumed guest meets the same error again.
     source.cancel_migration().await.unwrap();
