@@ -7,7 +7,7 @@ use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, Problem, Subject};
 use holdfast_cluster::{ClusterMap, Format, Mixing, StaleVolume, Volume, losses, segments_to_salvage};
 use holdfast_types::text::name_some;
-use holdfast_types::{HostId, Size, SnapshotId, SnapshotNumber, VolumeId, write_quorum};
+use holdfast_types::{HostId, Size, SnapshotId, SnapshotNumber, VolumeId};
 
 type StaleVolumes = BTreeMap<VolumeId, StaleVolume>;
 
@@ -130,8 +130,7 @@ fn unrecorded_losses(map: &ClusterMap, stale: &StaleVolumes, hosts: &str) -> Vec
         if facts.mixing.is_none() && map.segments_of(volume.id).nth(1).is_some() {
             in_parts.push(volume.name.as_str());
         }
-        let copies = usize::from(volume.copies);
-        if write_quorum(copies) < copies {
+        if facts.could_lag {
             with_quorum.push(volume.name.as_str());
         }
     }
@@ -386,28 +385,29 @@ mod tests {
         }
     }
 
-    /// A case has the volume's GiB and copies, the known reason for mixing, and the expected warnings.
+    /// A case has the volume's GiB, whether its copy could lag, the known reason for mixing, and the expected warnings.
     #[test]
     fn a_salvage_from_stale_copies_warns_of_what_the_records_cannot_exclude() {
         let warnings = ["may be mixed", "cannot be excluded", "may have lagged"];
         let cases = [
-            (1, 2, None, [false, false, false]),
-            (2, 2, None, [false, true, false]),
-            (2, 2, Some(Mixing::LeftApart), [true, false, false]),
-            (1, 3, None, [false, false, true]),
+            (1, false, None, [false, false, false]),
+            (2, false, None, [false, true, false]),
+            (2, false, Some(Mixing::LeftApart), [true, false, false]),
+            (1, true, None, [false, false, true]),
         ];
-        for (gib, copies, mixing, expected) in cases {
+        for (gib, could_lag, mixing, expected) in cases {
             let mut map = cluster(Format::V0_2);
             let create = VolumeCommand::Create {
                 name: "second".into(),
                 size: gib << 30,
-                copies,
+                copies: 2,
                 pool: "default".into(),
                 created: UnixSeconds(1),
             };
             must(&mut map, Command::Volume(create));
 
-            let volume = StaleVolume { mixing, stale_hosts: [HostId(2)].into(), ..StaleVolume::default() };
+            let volume =
+                StaleVolume { mixing, could_lag, stale_hosts: [HostId(2)].into(), ..StaleVolume::default() };
             let losses = stale_losses(&map, &StaleVolumes::from([(VolumeId(2), volume)])).concat();
             assert_eq!(warnings.map(|warning| losses.contains(warning)), expected, "{losses}");
         }

@@ -10,7 +10,7 @@ use crate::{ClusterMap, CopyCondition, CopyReport};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use holdfast_types::{
-    HostId, LogPosition, Lsn, ProcessId, ReplicaRef, SegmentInfo, SnapshotNumber, VolumeId,
+    HostId, LogPosition, Lsn, ProcessId, ReplicaRef, SegmentInfo, SnapshotNumber, VolumeId, write_quorum,
 };
 
 /// The segments of a volume that could continue with stale copies.
@@ -23,6 +23,8 @@ pub struct StaleVolume {
     pub mixing: Option<Mixing>,
     /// True if a task has finished writing the volume since a stale copy left, so that the salvage undoes its work.
     pub lacks_task: bool,
+    /// True if the other copies could acknowledge writes without a stale copy, before it left S.
+    pub could_lag: bool,
     /// The first snapshot whose content a salvage would change. All later snapshots would change too.
     pub first_changed_snapshot: Option<SnapshotNumber>,
     /// The hosts with the in-sync copies.
@@ -105,7 +107,12 @@ impl ClusterMap {
             volume.given_up += usize::from(self.stale_source(info).is_some());
             volume.current_hosts.extend(info.active.set.iter().map(|copy| copy.host));
             volume.stale_hosts.insert(copy.host);
-            copies.push(StaleCopy { report, departure: self.departure(segment, copy.disk) });
+
+            // Without a record, today's members are the best guess for the size that S had.
+            let departure = self.departure(segment, copy.disk);
+            let members = info.members.len();
+            volume.could_lag |= departure.map_or(write_quorum(members) < members, |left| left.could_lag);
+            copies.push(StaleCopy { report, departure });
         }
 
         volumes.into_iter().map(|(id, (volume, copies))| (id, self.judge(id, volume, &copies))).collect()

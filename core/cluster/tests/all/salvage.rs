@@ -178,6 +178,10 @@ fn one_of_three_copies_counts_as_mixed_if_it_lagged_before_it_left() {
             );
         }
         assert_eq!(map.stale_volumes()[&DEMO].mixing, expected);
+
+        // A later change of the volume's copies does not undo the lag.
+        map.volumes.get_mut(&DEMO).expect("the volume exists").copies = 2;
+        assert!(map.stale_volumes()[&DEMO].could_lag);
     }
 }
 
