@@ -12,7 +12,9 @@ use holdfast_api::ApiError;
 use holdfast_api::site_restore::{PoolSpace, RestoreSite, SiteObject, SitePlan, SiteStep};
 use holdfast_api::size::show;
 use holdfast_backup_core::site::{Inventory, cluster_of};
-use holdfast_cluster::{BackupCommand, ClusterMap, Command, Heir, NewDisk, Restored, Subject, TaskId, apply};
+use holdfast_cluster::{
+    BackupCommand, ClusterMap, Command, DesiredState, Heir, NewDisk, Restored, Subject, TaskId, apply,
+};
 use holdfast_director::{needed_mib, usable_mib};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -390,13 +392,35 @@ impl Planner<'_> {
             );
         }
 
-        let hosts_mib: u64 = self.map.all_capabilities().map(|(_, host)| usable_mib(host)).sum();
-        if memory_mib > hosts_mib {
-            let [needed, there] = [memory_mib, hosts_mib].map(|mib| show(mib << 20));
-            self.warn(format!(
-                "The VMs that ran need {needed} of memory, but the hosts have {there} for guests."
-            ));
-        }
+        let hosts_mib = Vec::from_iter(self.map.all_capabilities().map(|(_, host)| usable_mib(host)));
+        let present = self.map.real_vms().filter(|vm| vm.wanted == DesiredState::Running);
+        let present_mib = present.map(|vm| needed_mib(vm.settings_at_start().memory_mib())).sum();
+        self.plan.shown.warnings.extend(memory_warning(&hosts_mib, present_mib, memory_mib));
         self.plan
+    }
+}
+
+/// Returns a warning if restored VMs find no room beside the present ones, or take the room for a failover.
+///
+/// Only sums are compared, so VMs may still fit badly. The alarms report that after the restore.
+pub(super) fn memory_warning(hosts_mib: &[u64], present_mib: u64, restored_mib: u64) -> Option<String> {
+    if restored_mib == 0 {
+        return None;
+    }
+
+    let free_mib = hosts_mib.iter().sum::<u64>().saturating_sub(present_mib);
+    // A single host has no reserve to keep.
+    let reserve_mib = hosts_mib.iter().copied().max().filter(|_| hosts_mib.len() > 1).unwrap_or(0);
+
+    let [needed, free] = [restored_mib, free_mib].map(|mib| show(mib << 20));
+    if restored_mib > free_mib {
+        Some(format!("The VMs that ran need {needed} of memory, but the hosts have {free} free for guests."))
+    } else if restored_mib + reserve_mib > free_mib {
+        Some(format!(
+            "The VMs that ran need {needed} of the {free} of memory that is free for guests. The cluster could then not \
+             restart all VMs after a host failure."
+        ))
+    } else {
+        None
     }
 }
