@@ -170,10 +170,14 @@ impl Disk {
 
                 let most = (credit + u64::from(range.count)).div_ceil(EXTENT_BLOCKS.into());
                 let versions = claims.versions_for(segment, range, snapshot);
-                self.admit(key, most, spared, |claims, segment| {
+                let admitted = self.admit(key, most, spared, |claims, segment| {
                     claims.reserve_versions(segment, credit + versions, after, blocks.into(), until)
-                })
-                .map_err(|refusal| if lags { deferral } else { refusal })?;
+                });
+                // A hung disk does not catch up, so it must not hold the other copies back. Its grant binds no more than
+                // one that expires during the hang.
+                if !(lags && self.device.is_silent()) {
+                    admitted.map_err(|refusal| if lags { deferral } else { refusal })?;
+                }
 
                 self.space.expiries.push_back((until, key, VERSION_EXTENT.0));
                 if is_discard {

@@ -1,8 +1,8 @@
 //! Tests of the space that snapshots need, and of the cost of reading them.
 
 use crate::common::*;
-use holdfast_store::StoreConfig;
 use holdfast_store::testing::{Cut, Rig, Rng};
+use holdfast_store::{SILENT_AFTER, StoreConfig};
 use holdfast_types::*;
 
 /// Appends and commits records for segment 0, and remembers the last LSN.
@@ -538,6 +538,24 @@ fn a_copy_that_lacks_the_boundary_defers_a_large_discard_instead_of_failing_it()
     let wanted = WantedSpace::Versions { snapshot: SnapshotNumber(1), range, is_discard: true, blocks: 0 };
     let outcome = w.rig.run(key(0), StoreOrder::ReserveSpace { wanted, after: Lsn(1) });
     assert_eq!(outcome, StoreOutcome::Refused(StoreRefusal::Backlog));
+}
+
+/// The owner obeys a deferral even if it has a quorum without that copy.
+#[test]
+fn a_hung_disk_that_lacks_the_boundary_holds_no_request_back() {
+    let mut rig = Writer::new(128, small()).rig;
+    rig.order(key(0), append(vec![write(1, 1, 0, 1)]));
+    rig.call(|store, now, out| store.pump(now, out));
+    rig.now += SILENT_AFTER;
+    rig.call(|store, now, out| store.timer(now, out));
+    assert!(rig.store.is_silent());
+
+    for is_discard in [false, true] {
+        let range = extents(0, 1000);
+        let wanted = WantedSpace::Versions { snapshot: SnapshotNumber(1), range, is_discard, blocks: 0 };
+        let number = rig.order(key(0), StoreOrder::ReserveSpace { wanted, after: Lsn(2) });
+        assert!(matches!(rig.outcomes[&number], StoreOutcome::SpaceReserved { .. }), "{is_discard}");
+    }
 }
 
 /// Each round writes a state entry, and a backlog of discards can need hundreds of rounds.
