@@ -248,7 +248,7 @@ impl History {
     /// Sends the changes one by one, and calls `meanwhile` while the first is in flight.
     ///
     /// A change may wait or be refused because the disks are full. A refusal either ends the step, or is followed by
-    /// freeing space and a retry. Only accepted changes enter the volume's model.
+    /// freeing space and a retry. The volume's model gets the accepted changes, and the accepted parts of a large write.
     fn change(&mut self, volume: &str, changes: Vec<Change>, meanwhile: impl FnOnce(&mut Cluster)) {
         let address = self.cluster.address(self.gateway);
         let mut client =
@@ -276,6 +276,9 @@ impl History {
             if !is_accepted(answer, &what) {
                 self.note_shortage(&format!("{what} is refused"));
                 if self.random.one_in(2) {
+                    if !change.is_refused_whole() {
+                        self.image(volume).apply_if_found(&mut client, &change);
+                    }
                     // The next steps find the disks full.
                     return;
                 }

@@ -38,12 +38,19 @@ impl Random {
     }
 }
 
-/// A write or a discard. It lies within one extent, so a refusal leaves all its blocks unchanged.
+/// A write or a discard within one extent.
 #[derive(Clone, Debug)]
 pub struct Change {
     pub blocks: Range<u64>,
     /// The version of the pattern. Zero stands for a discard.
     pub version: u64,
+}
+
+impl Change {
+    /// Returns true if a refusal must leave all blocks unchanged. A larger write is sent in parts (decision 0190).
+    pub fn is_refused_whole(&self) -> bool {
+        self.version == 0 || self.blocks.clone().count() * BLOCK <= 128 << 10
+    }
 }
 
 /// The content of a volume or a snapshot.
