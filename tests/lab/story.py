@@ -114,8 +114,13 @@ def prove():
 
 
 def start_web():
-    """Starts the guest that verifies its writes, unless an earlier step has."""
-    if not any(vm["name"] == "web" for vm in ALPHA.ask("vm ls")):
+    """Creates or starts the guest that verifies its writes, unless an earlier step has left it running."""
+    web = next((vm for vm in ALPHA.ask("vm ls") if vm["name"] == "web"), None)
+    if web and web["state"] == "stopped":
+        before = last_block(ALPHA, "web")
+        ALPHA.run("holdfast vm start web")
+        goes_on(before, booted_again=True)
+    elif not web:
         manual(ALPHA, "holdfast vm run debian-13 db --network user --network lan", {"debian-13 db": "tiny web --memory 128M --disk 32M", "user": "dmz"})
     until("the guest writes", lambda: last_block(ALPHA, "web"))
 
