@@ -292,6 +292,8 @@ pub enum CommandError {
     TooManyCopiesForTwoRooms { copies: u8 },
     #[error("the import of virtual machine {name} is unfinished, so its disks lack data")]
     ImportUnfinished { name: String },
+    #[error("{host} no longer has enough free memory for virtual machine {name}")]
+    MemoryTaken { name: String, host: String },
 }
 
 /// A part of a VM whose amount is limited.

@@ -159,6 +159,7 @@ pub use vms::apply::devices::check_boots;
 pub use vms::command::*;
 pub use vms::imports::{Checkpoint, ImportRun, MAX_DISK_LAYERS, UnfinishedImport};
 pub use vms::locality::start_localizing;
+pub use vms::memory::{HOST_RESERVE_PER_CENT, needed_mib, usable_mib};
 pub use vms::record::*;
 pub use vms::start_order::*;
 pub use vms::unplanned_boot::*;

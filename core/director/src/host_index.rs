@@ -17,15 +17,10 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use holdfast_cluster::{ClusterMap, HostCapabilities, HostState, RuleBook, UnixSeconds, Vm, VmExitKind};
+use holdfast_cluster::{
+    ClusterMap, HostCapabilities, HostState, RuleBook, UnixSeconds, Vm, VmExitKind, needed_mib, usable_mib,
+};
 use holdfast_types::{HostId, VmId};
-
-/// Share of a host's memory that is left to its kernel, its daemon and its other programs.
-pub const HOST_RESERVE_PER_CENT: u64 = 10;
-/// The least memory that is left to a host, unless that is more than half of its memory.
-const MIN_HOST_RESERVE_MIB: u64 = 2048;
-/// Memory of a QEMU process besides its guest's. Page tables and similar structures add 1 % of the guest's memory.
-const QEMU_MIB: u64 = 128;
 
 /// The hosts of one cluster map.
 #[derive(Clone, Debug)]
@@ -464,17 +459,6 @@ fn requirement_of(missing: &PendingReason) -> &'static str {
         PendingReason::CpuModel { .. } => "its CPU model",
         _ => "its networks",
     }
-}
-
-/// Returns the total memory that VMs may use on the host.
-pub fn usable_mib(host: &HostCapabilities) -> u64 {
-    let total = u64::from(host.memory_mib);
-    total - (total * HOST_RESERVE_PER_CENT / 100).max(MIN_HOST_RESERVE_MIB.min(total / 2))
-}
-
-/// Returns the host memory that a guest of this size needs together with its QEMU.
-pub fn needed_mib(guest_mib: u32) -> u64 {
-    u64::from(guest_mib) + u64::from(guest_mib) / 100 + QEMU_MIB
 }
 
 /// Returns true if some host runs VMs with KVM.

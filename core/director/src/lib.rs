@@ -56,7 +56,7 @@ pub use candidacy::{Candidacy, is_majority};
 pub use decision::{Decision, DecisionOutcome};
 pub use disks::BALANCE_PAUSE;
 pub use hearing::{DeafnessTracker, LeaderSearch};
-pub use host_index::{HOST_RESERVE_PER_CENT, HostIndex, has_kvm, needed_mib, usable_mib};
+pub use host_index::{HostIndex, has_kvm};
 pub use hosts::HostObservation;
 pub use leader::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
 pub use majority::MajorityClock;

@@ -9,14 +9,14 @@ use crate::moves::why_unmovable;
 use crate::network_faults::NetworkRank;
 use crate::rules::{Position, Wishes};
 use crate::vms::{NO_TPM, NO_UEFI, PendingReason, VmScheduler};
-use crate::{HostIndex, needed_mib, waits_for_host};
+use crate::{HostIndex, waits_for_host};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 use holdfast_cluster::{
     ClusterMap, CommandOf, DesiredState, DiskBus, HostCapabilities, HostState, NewTask, SingleCommand,
-    UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun, VmStall,
+    UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun, VmStall, needed_mib,
 };
 use holdfast_types::{HostId, Time, VmId};
 

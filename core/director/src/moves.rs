@@ -3,16 +3,18 @@
 //!
 //! Promise: every move lowers one potential, so no sequence of moves is a circle (docs/decisions/0131).
 
+use crate::HostIndex;
 use crate::host_index::HostLoad;
 use crate::migration::{Motive, check_can_leave};
 use crate::network_faults::NetworkRank;
 use crate::rules::{Position, Verdict, Wishes};
-use crate::{HostIndex, needed_mib, usable_mib};
 use alloc::collections::BTreeMap;
 use alloc::{format, string::String, vec::Vec};
 use core::cmp::Reverse;
 use core::fmt;
-use holdfast_cluster::{BoundRule, ClusterMap, Host, HostState, MAX_FAILED_MIGRATIONS, UnixSeconds, Vm};
+use holdfast_cluster::{
+    BoundRule, ClusterMap, Host, HostState, MAX_FAILED_MIGRATIONS, UnixSeconds, Vm, needed_mib, usable_mib,
+};
 use holdfast_types::text::name_some;
 use holdfast_types::{HostId, VmId};
 

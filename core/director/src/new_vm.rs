@@ -1,11 +1,12 @@
 //! Builds the record of a new VM, whether it is created, cloned, restored or rehearsed, and checks that some host
 //! is large enough for it. The caller supplies everything that is random or comes from a file.
 
+use crate::HostIndex;
 use crate::fit::NoRoom;
-use crate::{HostIndex, needed_mib, usable_mib};
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 use holdfast_cluster::{
     ClusterMap, DEFAULT_COPIES, DEFAULT_POOL, DiskBus, DiskContent, Interface, NewDisk, NewVm, Vm,
+    needed_mib, usable_mib,
 };
 use holdfast_types::{DiskRole, Growing, HostId};
 use holdfast_vm::{Seed, SeedAddress, SeedError, SeedInterface, SeedUser, UserDataKind, uuid_text};

@@ -1,14 +1,14 @@
 //! Decides when and where a backup is rehearsed, when the rehearsal gives way, and what it has proved
 //! (docs/decisions/0114). All intervals count the cluster's uptime, so a wrong clock changes nothing.
 
+use crate::HostIndex;
 use crate::host_index::HostLoad;
 use crate::vms::PlannedStart;
-use crate::{HostIndex, needed_mib};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_cluster::{
     BackupCommand, BackupWork, BootVerdict, ClusterMap, DesiredState, NewTask, RehearsalCommand,
     RehearsalPlan, Rehearsals, Rehearsing, SingleCommand, SpaceNeed, Subject, Task, TaskId, UnixSeconds, Vm,
-    VmCommand, VmExitKind,
+    VmCommand, VmExitKind, needed_mib,
 };
 use holdfast_types::{Duration, HostId, Size, Time};
 

@@ -3,14 +3,14 @@
 //! A guest may ignore the request for days. The room therefore does not count as assigned memory. Every start avoids it
 //! if it can, and no migration takes it. It never keeps off a VM that has failed, or one of a higher priority.
 
+use crate::HostIndex;
 use crate::fit::ended;
 use crate::host_index::HostLoad;
 use crate::outlook::is_asked_to_exit;
 use crate::rules::Wishes;
-use crate::{HostIndex, needed_mib};
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 use core::cmp::Reverse;
-use holdfast_cluster::{ClusterMap, Format, RuleKind, Vm};
+use holdfast_cluster::{ClusterMap, Format, RuleKind, Vm, needed_mib};
 use holdfast_types::HostId;
 
 /// The rooms on one host.

@@ -1,11 +1,11 @@
 //! The one check of the placement rules (docs/decisions/0130). Starts, failovers, migrations and all predictions
 //! ask [`HostIndex::wishes`] what the rules say about each host for one VM.
 
+use crate::HostIndex;
 use crate::host_index::HostLoad;
-use crate::{HostIndex, needed_mib};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, sync::Arc, vec::Vec};
-use holdfast_cluster::{BoundRule, MAX_GROUP_VMS, RuleKind, Vm};
+use holdfast_cluster::{BoundRule, MAX_GROUP_VMS, RuleKind, Vm, needed_mib};
 use holdfast_types::HostId;
 
 /// The location of a VM that has a process, or that the current plan starts.

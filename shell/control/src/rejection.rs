@@ -298,6 +298,10 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::BreaksRule { .. } => {
             (Conflict, "another VM or the rule has just changed; see `holdfast vm ls`, and try again")
         }
+        E::MemoryTaken { .. } => (
+            Conflict,
+            "another VM has just taken it; try again, and omit `host` to choose a host automatically",
+        ),
         E::BadRule { fault: RuleFault::NoSuchDomain { .. } | RuleFault::TooFewDomains { .. }, .. } => (
             Conflict,
             "change the rule, or name a host's domain with `holdfast host set HOST --failure-domain NAME`",

@@ -153,7 +153,7 @@ fn live_host(map: &ClusterMap, vm: &Vm) -> Option<HostId> {
     vm.run.map(|run| run.host).filter(|host| map.is_responsive(*host))
 }
 
-fn migration_target(vm: &Vm) -> Option<HostId> {
+pub(crate) fn migration_target(vm: &Vm) -> Option<HostId> {
     let run = vm.run?;
     let other = vm.migration?;
     Some(if run.loading_memory { run.host } else { other.host })

@@ -4,6 +4,7 @@ pub(crate) mod apply;
 pub(crate) mod command;
 pub(crate) mod imports;
 pub(crate) mod locality;
+pub(crate) mod memory;
 pub(crate) mod record;
 pub(crate) mod start_order;
 pub(crate) mod unplanned_boot;

@@ -6,6 +6,7 @@ use holdfast_cluster::*;
 use holdfast_director::HostIndex;
 use holdfast_director::fit::{Demand, NoRoom, check_fit};
 use holdfast_director::ha::{predict_failover, vms_without_capacity};
+use holdfast_director::migration::command;
 use holdfast_director::outlook::blocked_restarts;
 use holdfast_director::vms::{PendingReason, VmScheduler};
 use holdfast_types::HostId;
@@ -69,6 +70,31 @@ fn a_pinned_vm_gets_its_host_before_a_vm_that_has_a_choice() {
     rig.end('a', VmExitKind::Lost);
     rig.end('e', VmExitKind::Lost);
     assert_eq!(rig.run(10), "|bcde|a");
+}
+
+#[test]
+fn the_later_of_two_simultaneous_placements_cannot_overfill_a_host() {
+    type Placement = fn(&Rig) -> Command;
+    let migrate_a: Placement = |rig| command(&rig.map, rig.vm('a'), HostId(3), CLOCK).unwrap();
+    let migrate_b: Placement = |rig| command(&rig.map, rig.vm('b'), HostId(3), CLOCK).unwrap();
+    let start: Placement =
+        |rig| Command::Vm(VmCommand::Start { vm: rig.vm('c').id, expect: None, host: HostId(3), now: CLOCK });
+
+    for (layout, format, is_refused) in
+        [("a|b|xyz", Format::V0_2, true), ("a|b|xy", Format::V0_2, false), ("a|b|xyz", Format::FIRST, false)]
+    {
+        for placements in [[migrate_a, migrate_b], [migrate_a, start], [start, migrate_a]] {
+            let mut rig = Rig::new(layout, "c");
+            rig.map.format = format;
+            let [first, second] = placements.map(|plan| plan(&rig));
+            must_apply(&mut rig.map, first);
+            match apply(&mut rig.map, second) {
+                Ok(_) if !is_refused => {}
+                Err(CommandError::MemoryTaken { .. }) if is_refused => {}
+                other => panic!("{layout} in {format:?}: {other:?}"),
+            }
+        }
+    }
 }
 
 #[test]

@@ -5,8 +5,8 @@ use crate::rules::{Rig, only_on};
 use holdfast_cluster::PlacementCommand::{Rebalance, Recall, SetAutomatic};
 use holdfast_cluster::RuleKind::{Apart, Together};
 use holdfast_cluster::*;
+use holdfast_director::Leader;
 use holdfast_director::moves::{Plan, Purpose};
-use holdfast_director::{Leader, needed_mib, usable_mib};
 use holdfast_types::{HostId, VmId};
 use std::collections::BTreeSet;
 

@@ -304,10 +304,9 @@ fn place(map: &ClusterMap) -> Result<u16, String> {
 
 #[test]
 fn a_host_keeps_memory_for_itself_and_each_qemu() {
-    let usable =
-        |memory_mib| holdfast_director::usable_mib(&HostCapabilities { memory_mib, ..Default::default() });
+    let usable = |memory_mib| usable_mib(&HostCapabilities { memory_mib, ..Default::default() });
     assert_eq!([2048, 16_384, 100_000].map(usable), [1024, 14_336, 90_000]);
-    assert_eq!([512, 65_536].map(holdfast_director::needed_mib), [645, 66_319]);
+    assert_eq!([512, 65_536].map(needed_mib), [645, 66_319]);
 }
 
 #[test]

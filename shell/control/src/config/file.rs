@@ -16,7 +16,7 @@ use toml::Spanned;
 /// Default share of the host's memory for the page caches of all disks.
 pub(super) const CACHE_PER_CENT: u64 = 2;
 /// The caches are part of the memory that a host keeps from its VMs, and may take half of it.
-const MAX_CACHE_PER_CENT: u64 = holdfast_director::HOST_RESERVE_PER_CENT / 2;
+const MAX_CACHE_PER_CENT: u64 = holdfast_cluster::HOST_RESERVE_PER_CENT / 2;
 
 /// Description of every configuration key, printed by `holdfast config explain`.
 pub const EXPLANATION: &str = "\

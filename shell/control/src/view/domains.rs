@@ -3,12 +3,12 @@
 use holdfast_api::domains::{
     self as api, Domain, DomainObstacle, DomainObstacleCode, DomainPool, DomainPromise,
 };
-use holdfast_cluster::{ClusterMap, DiskState, Exposure, Host};
+use holdfast_cluster::{ClusterMap, DiskState, Exposure, Host, usable_mib};
+use holdfast_director::HostIndex;
 use holdfast_director::promise::{
     MAX_NAMED, Obstacle, ObstacleKind, broken_path, obstacles, single_copy_volumes,
 };
 use holdfast_director::spread_plan::SpreadPlan;
-use holdfast_director::{HostIndex, usable_mib};
 use holdfast_types::HostId;
 use holdfast_types::text::name_some;
 use std::collections::{BTreeMap, BTreeSet};

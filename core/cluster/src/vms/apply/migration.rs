@@ -45,6 +45,7 @@ pub(crate) fn begin(
         return Err(CommandError::NoSuchHost(host));
     }
     map.check_rules_of_migration(vm, host)?;
+    map.check_memory_of_migration(vm, host)?;
 
     // An operator who migrates an evacuated VM again has chosen its new host, so the VM no longer returns home.
     let leaves_home = |home: &crate::Home| vm.hosts().eq([home.host]);

@@ -308,6 +308,7 @@ pub(crate) fn start(
         return Err(CommandError::GuestMayRun { name: vm.name.clone(), host: map.host_name(old.host) });
     }
     map.check_rules_of_start(vm, host_id)?;
+    map.check_memory_of_start(vm, host_id)?;
 
     migration::abort(map, id, "the machine was started anew meanwhile", now);
     let may_grow = false;

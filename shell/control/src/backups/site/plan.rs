@@ -14,8 +14,8 @@ use holdfast_api::size::show;
 use holdfast_backup_core::site::{Inventory, cluster_of};
 use holdfast_cluster::{
     BackupCommand, ClusterMap, Command, DesiredState, Heir, NewDisk, Restored, Subject, TaskId, apply,
+    needed_mib, usable_mib,
 };
-use holdfast_director::{needed_mib, usable_mib};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DELETED_HERE: &str = "These were restored and then deleted here, and return only with `afresh`";
