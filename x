@@ -58,7 +58,7 @@ The servers' clocks have a third of the real speed.
   lab ssh SERVER [COMMAND]      log in as root
   lab off SERVER, lab on SERVER cut and restore the power
   lab pull SERVER CARD, lab plug SERVER CARD   pull or plug a cable: eth0 and eth1 are a bond, and eth2 is for guests
-  lab play STEP    play one step of ./x test lab; tests/lab/story.py lists them
+  lab play STEP    play one step of the suites lab*; tests/lab/story.py lists them
   lab messages     show the notifications that have arrived
   lab down         end the lab
 

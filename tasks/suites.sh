@@ -21,7 +21,9 @@ preparation  |                            |guest_preparation|the preparation of 
 console      |                            |console_rules    |the web console                     |the design rules of the console with 1,000 volumes (needs Node.js)
 upgrade      |--from last-release         |upgrade          |a format on the wire or in the map  |a rolling upgrade from the last release, or from a program, while a client writes
 package      |                            |                 |the package, its units or programs  |installing from the repository, using, upgrading and removing the package on Debian 12 and 13
-lab          |                            |                 |packaging, QEMU, disks or networks  |the first two days of a cluster on the servers of ./x lab, by the manual
+lab          |                            |                 |packaging, updates or networks      |cables, an update, power cuts and a shutdown on the servers of ./x lab, by the manual
+lab-guests   |                            |                 |QEMU, firmware or templates         |cloud-init, templates, Secure Boot and the TPM under KVM, on those servers
+lab-storage  |                            |                 |packaging, iSCSI or disks           |multipath, fence agents, encryption, a failing disk and the package being removed, on those servers
 lab-upgrade  |                            |                 |a format, the package or its update |that cluster update takes the lab from the last release to this build, and one host back
 services     |                            |                 |the packages that ./x installs      |that ./x starts and enables no service on a clean Debian
 '
@@ -209,6 +211,8 @@ suite_package() {
 }
 
 suite_lab() { lab test; }
+suite_lab_guests() { lab test-guests; }
+suite_lab_storage() { lab test-storage; }
 suite_lab_upgrade() { lab test-upgrade; }
 
 suite_services() {
@@ -223,7 +227,7 @@ lab() {
     local profile=release package='' earlier=''
     if [ "${1:-}" = --quick ]; then profile=debug; shift; fi
     [ "${1:-}" != test-upgrade ] || build_earlier_package
-    if [[ ${1:-up} = @(up|test|test-upgrade) ]]; then
+    if [[ ${1:-up} = @(up|test*) ]]; then
         # Packing with xz takes over a minute.
         PACKAGE_COMPRESSION=none build_package $profile
         # shellcheck disable=SC2086 # lists of words

@@ -20,14 +20,14 @@ from servers import CARDS, SERVERS, Failed, require, run
 NAMESPACE = Path("/run/netns/holdfast-lab")
 HERE = Path(__file__).resolve().parent
 BY_NAME = {server.name: server for server in SERVERS}
-TESTS = {"test": story.INSTALLATION + story.TWO_DAYS, "test-upgrade": upgrade.STORY}
+TESTS = {"test": story.HOSTS, "test-guests": story.GUESTS, "test-storage": story.STORAGE, "test-upgrade": upgrade.STORY}
 STEPS = {step.__name__: step for steps in TESTS.values() for step in steps}
 
 
 def parse():
     parser = argparse.ArgumentParser(prog="./x lab")
     commands = parser.add_subparsers(dest="command", required=True)
-    for name in "up test test-upgrade down messages play ssh on off pull plug".split():
+    for name in ["up", *TESTS, *"down messages play ssh on off pull plug".split()]:
         command = commands.add_parser(name)
         if name in ("ssh", "on", "off", "pull", "plug"):
             command.add_argument("server", choices=BY_NAME)
@@ -84,7 +84,7 @@ def inside(target, given):
             boot(target)
             play(story.INSTALLATION)
             print("Log in with `./x lab ssh alpha`. Images for guests are in /mnt/lab. `./x lab down` ends the lab.")
-        case "test" | "test-upgrade":
+        case test if test in TESTS:
             boot(target)
             play(TESTS[given.command])
         case "play":

@@ -1,4 +1,7 @@
-"""The first two days of a cluster. Each step returns the codes of the notifications that it may cause."""
+"""The first days of a cluster, in three stories of less than an hour. Each story begins with the installation.
+
+Each step returns the codes of the notifications that it may cause.
+"""
 import re
 import time
 from pathlib import Path
@@ -214,6 +217,7 @@ def power_cut():
     host.power_off()
     wait_until_told(known, "host-down")
     goes_on(before, booted_again=True, asked=other)
+    wait_until_told(known, "vm-restarted")
     require(host.name in manual(other, "holdfast why web"), "`why` does not name the host")
     on_all(lambda server: server is host or server.run("kill $(cat hung.pid); umount --lazy --no-canonicalize /mnt"))
     host.power_on()
@@ -223,11 +227,12 @@ def power_cut():
 
 def blackout():
     """All servers lose their power, and get it back."""
-    before = last_block(ALPHA, "web")
+    before, known = last_block(ALPHA, "web"), len(messages())
     on_all(lambda server: server.power_off())
     on_all(lambda server: server.power_on())
     on_all(lambda server: server.wait_until_booted())
     goes_on(before, booted_again=True)
+    wait_until_told(known, "vm-restarted")
     # The servers boot at different speeds, so each of these can be true for a while.
     return {"host-down", "vm-down", "vm-restarted", "no-quorum", "writes-blocked"}
 
@@ -572,5 +577,6 @@ def removal():
 
 
 INSTALLATION = [install, configure]
-TWO_DAYS = [prove, cables, update, power_cut, blackout, backup, shutdown, multipath, fence_scsi, fence_mpath,
-            debian_guest, secure_boot, encryption, failing_disk, removal]
+HOSTS = INSTALLATION + [prove, cables, update, power_cut, blackout, backup, shutdown]
+GUESTS = INSTALLATION + [debian_guest, secure_boot]
+STORAGE = INSTALLATION + [multipath, fence_scsi, fence_mpath, encryption, failing_disk, removal]
