@@ -1,6 +1,7 @@
 //! Lets time pass in a cluster. Meanwhile it follows the operator's commands, restarts stopped daemons as their
 //! hosts would, and compares the reported health with the truth.
 
+use crate::checks::FIRST_VMS;
 use crate::cluster::{Cluster, Invocation, Setup, host_name, log_file, raft_database};
 use crate::kernel::{HostIndex, Kernel, Pid};
 use crate::operations::Effect;
@@ -151,7 +152,10 @@ impl World {
 
             ends = guest.process.filter(|_| line.starts_with("vm stop"));
             guest.must_boot_blank &= effect != Effect::Rewinds;
-            let is_undisturbed = is_calm && guest.is_running(now);
+            // Only the first VMs surely have the tag, so a command for the tag promises nothing to the others.
+            let has_tag = guest.names.first().is_some_and(|name| FIRST_VMS.contains(&name.as_str()));
+            let is_named = !line.contains("--tag") || has_tag;
+            let is_undisturbed = is_named && is_calm && guest.is_running(now);
             effect.apply(&mut guest.wish, is_undisturbed);
             match effect {
                 Effect::Starts if !is_stop_pending && !line.contains("--tag") => {
