@@ -59,6 +59,7 @@ impl Play {
             "mac" => vm.and_then(|vm| vm.interfaces.last()).map(|interface| text(interface, "mac")),
             // A rollback or a restore in place that is cancelled rightly waits for the operator.
             "task" if world.witness.guests.values().any(|guest| guest.wish.may_lose_writes) => None,
+            "task" if world.round.has_command("volume rollback") => None,
             "task" => id_in("tasks", &|task| task["state"] == "running")?,
             "disk" => id_in("disks", &|disk| disk["host"] == self.host + 1)?,
             _ => bail!("the operation {} has the unknown blank {blank}", self.operation.name),
