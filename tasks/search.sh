@@ -2,6 +2,7 @@
 # Searches for new failures with random input: `./x sim`, `./x seeds` and `./x histories` with the simulators, and `./x fuzz`.
 
 readonly FUZZERS="iscsi nbd frames http import"
+readonly FAILED_HISTORIES=tests/cluster-sim/failed_histories.txt
 
 # Prints the path of the simulator. The tests' build has all assertions, the map's invariants and the overflow checks.
 simulator() { echo "$(target_dir)/debug/holdfast-sim"; }
@@ -63,16 +64,30 @@ sim() {
     [ $failed = 0 ] || fail "the new seeds passed, but a test with fixed seeds failed; see the output above"
 }
 
+play_histories() { as_root env HOLDFAST_BIN="$(binary)" "$(target_dir)/debug/holdfast-cluster-sim" "$@"; }
+
 # Plays histories of whole clusters (docs/cluster-simulator.md). A search runs on each core that this process may use.
 histories() {
-    local minutes=2 family=() program; program=$(target_dir)/debug/holdfast-cluster-sim
+    local minutes=2 family=() words line
     if [ "${1:-}" = --domains ] && [ "${2:-}" != --interrupt ]; then family=("$1"); shift; fi
     if [ "$*" = --interrupt ]; then prepare_search; else prepare_search "$@"; fi
     install_packages qemu-utils
     HOLDFAST_BIN='' build_programs holdfast "$BACKUP_WORKER" holdfast-cluster-sim qemu-model
 
-    if [ "$*" = --interrupt ]; then set -- interrupt; else set -- search --minutes "$minutes" "${family[@]}"; fi
-    as_root env HOLDFAST_BIN="$(binary)" "$program" "$@" || fail "a history has failed; see the output above"
+    if [ "$*" = --interrupt ]; then
+        play_histories interrupt || fail "a history has failed; see the output above"
+        return
+    fi
+
+    say "Playing the last three failed histories"
+    while read -ra words; do
+        play_histories "${words[@]}" </dev/null >/dev/null || fail "\`holdfast-cluster-sim ${words[*]}\` still fails"
+    done < <(tail -n 3 $FAILED_HISTORIES)
+
+    play_histories search --minutes "$minutes" "${family[@]}" | while IFS= read -r line; do
+        say "$line"
+        [[ ! $line =~ ^Repeat\ it\ with:\ [^\ ]+\ (.*) ]] || echo "${BASH_REMATCH[1]}" >>$FAILED_HISTORIES
+    done || fail "a history has failed, and was added to $FAILED_HISTORIES; see the output above"
 }
 
 fuzz() {

@@ -33,7 +33,7 @@ SEARCHES = {"seeds": 3 * 3600, "histories": 3600}
 TOTALS = r"(\d+) (?:runs,|histories have)", r"(\d+) (?:have )?failed", r"(\d+) processor seconds"
 # The lines of a log that the page repeats.
 FIGURE = re.compile(
-    r"^(?:.*\bfigure: | {6}(?=\S.*  ok$)|(?=(?:ok|over) .*\(goal |\d+ (?:passed,|runs,|steps passed|histories have)|#\d+\s+DONE|FAILED seed|x: |lab: ))(.*)", re.M
+    r"^(?:.*\bfigure: | {6}(?=\S.*  ok$)|(?=(?:ok|over) .*\(goal |\d+ (?:passed,|runs,|steps passed|histories have)|#\d+\s+DONE|FAILED seed|Repeat it with: |x: |lab: ))(.*)", re.M
 )
 
 
@@ -96,7 +96,7 @@ class Results:
         runs = self.current(check)
         if not runs:
             return "not run"
-        # Only a run that began after a failure makes up for it, and only if it is no shorter. `./x seeds` first repeats the
+        # Only a run that began after a failure makes up for it, and only if it is no shorter. A search first repeats its
         # failed seeds.
         def is_made_up_for(failure):
             commands = failure["command"], " ".join(self.checks[check])
@@ -107,8 +107,8 @@ class Results:
             return "failed"
         if check not in SEARCHES:
             return "passed"
-        # A simulator that has crashed names no seed to repeat, and no later run repeats a failed history.
-        if any(not run["passed"] and "FAILED seed " not in " ".join(run["figures"]) for run in runs):
+        # A simulator that has crashed names no seed to repeat.
+        if any(not run["passed"] and not re.search("FAILED seed |Repeat it with: ", " ".join(run["figures"])) for run in runs):
             return "failed"
         return "unfinished" if self.totals(check)[2] < SEARCHES[check] else "passed"
 
