@@ -113,12 +113,17 @@ impl History {
                     .store(&vm.uuid)?;
             }
         }
-        // An agent that has ended during a freeze is a fault too. Nobody can thaw its guest until it returns.
+        self.restart_agents_of_frozen_guests()?;
+        self.conclude(&plays)
+    }
+
+    /// An agent that has ended during a freeze is a fault too. Nobody can thaw its guest until it returns.
+    fn restart_agents_of_frozen_guests(&self) -> Result<()> {
         for (uuid, _) in self.world.witness.guests.iter().filter(|(_, guest)| guest.is_frozen) {
             let behaviour = Behaviour::load(uuid);
             Behaviour { freeze_seconds: behaviour.freeze_seconds.or(Some(0)), ..behaviour }.store(uuid)?;
         }
-        self.conclude(&plays)
+        Ok(())
     }
 
     fn make_moves(&mut self, plays: &[Play], style: Style) -> Result<Lasting> {
@@ -235,6 +240,7 @@ impl History {
             .values()
             .any(|guest| guest.wish.has_reserved_room && !guest.is_running(now))
         {
+            self.restart_agents_of_frozen_guests()?;
             self.world.expect_guests()?;
         }
         Ok(())
@@ -274,6 +280,7 @@ impl History {
                     self.world.command(asked, &format!("host confirm-off {}", host_name(host)))?;
                 }
             }
+            self.restart_agents_of_frozen_guests()?;
             self.world.expect_guests()?;
         } else if !lasting.is_empty() {
             let seconds = self.pick(&[0, 1, 3, 8, 11, 14, 18, 40]);
