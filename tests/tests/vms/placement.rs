@@ -1,8 +1,10 @@
 //! Follows docs/manual/placement.md with real QEMU processes. The guests boot nothing.
 
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::process::StoppedThread;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
+use std::time::Duration;
 
 fn cli(cluster: &Cluster, line: &str) -> String {
     cluster.cli(1, &Vec::from_iter(line.split(' ')))
@@ -65,4 +67,43 @@ fn a_rule_yields_to_a_failure_and_is_mended_and_vms_return_after_maintenance() {
     assert_has(cli(&cluster, "rule add rooms --apart dc1,dc2 --by-domain"), "apart by domain");
     until("the VMs are in different rooms", LIMIT, || hosts(&cluster) == [1, kept]);
     assert_has(cluster.refused(1, &["rule", "set", "home", "--add-domains", "attic"]), "domain attic");
+}
+
+/// Two operators request migrations to the same host at once, and a strict rule admits only one of them. The requests wait
+/// for the paused leader, so both are planned on the same map. Either may win, so the race is repeated.
+#[test]
+fn a_group_that_loses_a_race_for_a_host_stays_together() {
+    const VMS: [&str; 3] = ["app", "db", "rival"];
+    let cluster = Cluster::start(3);
+    for vm in VMS {
+        cli(&cluster, &format!("vm create {vm} --disk 1M --memory 64M"));
+    }
+    cli(&cluster, "rule add pair --together app,db --strict");
+    cli(&cluster, "rule add rivals --apart db,rival --strict");
+    cli(&cluster, "vm start app db rival");
+
+    let settled_hosts = || {
+        until("no VM migrates", LIMIT, || VMS.iter().all(|vm| cluster.vm(vm)["migration_target"].is_null()));
+        VMS.map(|vm| cluster.wait_vm_runs(vm, None))
+    };
+    for _ in 0..3 {
+        let [_, db, rival] = settled_hosts();
+        let free = (6 - db - rival).to_string();
+        let leader = cluster.leader();
+
+        let paused = StoppedThread::main_thread_of(cluster.pid(leader));
+        std::thread::scope(|scope| {
+            for (vm, asked) in [("rival", leader % 3 + 1), ("db", (leader + 1) % 3 + 1)] {
+                let (cluster, free) = (&cluster, &free);
+                scope.spawn(move || cluster.try_cli(asked, &["vm", "migrate", vm, "--to", free]));
+            }
+            // The pause is the fault, and is shorter than an election's timeout.
+            std::thread::sleep(Duration::from_millis(400));
+            drop(paused);
+        });
+
+        let [app, db, rival] = settled_hosts();
+        assert_eq!(app, db);
+        assert_ne!(db, rival);
+    }
 }

@@ -369,10 +369,13 @@ impl Context {
             commands.push(command);
         }
 
-        let audit =
-            |position: usize| self.audit(VmEvent::MigrationRequested { to }.of(&group[position].name));
-        let tasks = self.propose_together(commands, audit).await?;
-        let Some(&SingleResult::Task(id)) = tasks.first() else { return Err(unexpected_result()) };
+        // If another change has just taken the room, no VM of the group may leave without the others.
+        let first = self.propose_atomically(commands).await?;
+        for vm in &group {
+            self.audit(VmEvent::MigrationRequested { to }.of(&vm.name));
+        }
+
+        let SingleResult::Task(id) = first else { return Err(unexpected_result()) };
         self.show_new_task(id).await
     }
 
