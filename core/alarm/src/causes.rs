@@ -1,7 +1,7 @@
 //! Finds the alarm from which another one follows. A dead host also causes missing copies and a lack of failover
 //! capacity, but it is one incident.
 
-use crate::{Alarm, AlarmRegistry, Code, Problem, Severity, Subject};
+use crate::{Alarm, AlarmRegistry, Code, Health, Problem, Severity, Subject};
 use alloc::vec::Vec;
 
 /// The parts of an alarm or a problem that decide whether it follows from another one.
@@ -30,10 +30,15 @@ pub(crate) fn stands_for<'a>(cause: impl Into<Fault<'a>>, effect: impl Into<Faul
     let is_in_other_domain = cause == Code::DomainDown
         && matches!(effect, Code::HostDown | Code::VmDown | Code::VmFrozen)
         && subject.hosts().any(|host| cause_subject.hosts().all(|own| own != host));
+    // A dead host stalls the guests of other hosts only by way of a fault that stops I/O, which has its own code.
+    let is_separate_stall =
+        matches!(effect, Code::VmUnresponsive | Code::TpmUnresponsive | Code::VmThawOverdue)
+            && cause.entry().health != Health::Stalled;
     (cause_severity == Severity::Critical || severity < Severity::Critical)
         && cause.explains(effect)
         && !is_on_other_host
         && !is_in_other_domain
+        && !is_separate_stall
 }
 
 /// Returns the start of the chain of causes that leads to `effect`.

@@ -356,6 +356,18 @@ mod tests {
     }
 
     #[test]
+    fn a_guest_that_stalls_just_after_a_host_has_died_is_sent() {
+        for stall in [Code::VmUnresponsive, Code::TpmUnresponsive, Code::VmThawOverdue] {
+            let mut book = AlarmRegistry::default();
+            raise(&mut book, 100, &[problem(Code::HostDown, "2")]);
+            deliver(&mut book, 100..120);
+
+            raise(&mut book, 120, &[problem(stall, "")]);
+            assert_eq!(deliver(&mut book, 120..140), [(MessageKind::Raised, Vec::from([stall]), 0)]);
+        }
+    }
+
+    #[test]
     fn a_late_critical_effect_and_its_spread_are_sent() {
         let mut book = AlarmRegistry::default();
         raise(&mut book, 100, &[problem(Code::HostDown, "2")]);
