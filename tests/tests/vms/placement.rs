@@ -69,8 +69,8 @@ fn a_rule_yields_to_a_failure_and_is_mended_and_vms_return_after_maintenance() {
     assert_has(cluster.refused(1, &["rule", "set", "home", "--add-domains", "attic"]), "domain attic");
 }
 
-/// Two operators request migrations to the same host at once, and a strict rule admits only one of them. The requests wait
-/// for the paused leader, so both are planned on the same map. Either may win, so the race is repeated.
+/// Two operators request migrations to the same host, and a strict rule admits only one of them. The requests wait for the
+/// paused leader, so both are planned on the same map. Either may win, so the race is repeated until the group has lost.
 #[test]
 fn a_group_that_loses_a_race_for_a_host_stays_together() {
     const VMS: [&str; 3] = ["app", "db", "rival"];
@@ -78,32 +78,33 @@ fn a_group_that_loses_a_race_for_a_host_stays_together() {
     for vm in VMS {
         cli(&cluster, &format!("vm create {vm} --disk 1M --memory 64M"));
     }
+
     cli(&cluster, "rule add pair --together app,db --strict");
     cli(&cluster, "rule add rivals --apart db,rival --strict");
     cli(&cluster, "vm start app db rival");
-
     let settled_hosts = || {
         until("no VM migrates", LIMIT, || VMS.iter().all(|vm| cluster.vm(vm)["migration_target"].is_null()));
         VMS.map(|vm| cluster.wait_vm_runs(vm, None))
     };
-    for _ in 0..3 {
+
+    until("the group loses the race", 3 * LIMIT, || {
         let [_, db, rival] = settled_hosts();
         let free = (6 - db - rival).to_string();
         let leader = cluster.leader();
+        let migrate = |vm| cluster.try_cli(leader, &["vm", "migrate", vm, "--to", &free]);
 
         let paused = StoppedThread::main_thread_of(cluster.pid(leader));
-        std::thread::scope(|scope| {
-            for (vm, asked) in [("rival", leader % 3 + 1), ("db", (leader + 1) % 3 + 1)] {
-                let (cluster, free) = (&cluster, &free);
-                scope.spawn(move || cluster.try_cli(asked, &["vm", "migrate", vm, "--to", free]));
-            }
+        let answer = std::thread::scope(|scope| {
+            scope.spawn(|| migrate("rival"));
+            let group = scope.spawn(|| migrate("db"));
             // The pause is the fault, and is shorter than an election's timeout.
             std::thread::sleep(Duration::from_millis(400));
             drop(paused);
+            group.join().expect("the command ends")
         });
 
-        let [app, db, rival] = settled_hosts();
-        assert_eq!(app, db);
-        assert_ne!(db, rival);
-    }
+        let [app, db, _] = settled_hosts();
+        assert_eq!(app, db, "{answer:?}");
+        answer.is_err_and(|said| said.contains("rule rivals"))
+    });
 }
