@@ -103,6 +103,20 @@ running_pid() {
     [ -n "$pid" ] && { tr '\0' ' ' <"/proc/$pid/cmdline"; } 2>/dev/null | grep -qF "$2 " || return 1
     echo "$pid"
 }
+
+# Waits until these signalled processes have exited, and kills those that are left after STOP_SECONDS. A process loses its
+# command line with its first thread, but keeps its ports and files until the last one. Fails if a process cannot be killed.
+wait_for_exit() {
+    local pid deadline=$((SECONDS + STOP_SECONDS))
+    for pid; do
+        while grep -qsP '^State:\t[^ZX]' "/proc/$pid"/task/*/status; do
+            [ $SECONDS -lt $((deadline + STOP_SECONDS)) ] || fail "process $pid does not exit, even after SIGKILL; it may wait for a disk"
+            [ $SECONDS -lt $deadline ] || kill -KILL "$pid" 2>/dev/null || true
+            sleep 0.02
+        done
+    done
+}
+
 daemon_pid() { running_pid "$(host_dir "$1")/daemon.pid" "host run --dir $(host_dir "$1")"; }
 guard_pid() { running_pid "$dir/guard.pid" "guard watch --state $dir/guard"; }
 may_be_root() { [ "$(id -u)" = 0 ] || { command -v sudo >/dev/null && { sudo -n true 2>/dev/null || { [ -t 0 ] && sudo -v; }; }; }; }
@@ -148,11 +162,14 @@ start_guard() {
 
 stop_guard() {
     local pid deadline=$((SECONDS + STOP_SECONDS))
-    while pid=$(guard_pid); do
-        may_be_root || fail "the guard runs as root, and was not stopped; as root: kill $pid"
+    pid=$(guard_pid) || return 0
+    may_be_root || fail "the guard runs as root, and was not stopped; as root: kill $pid"
+
+    while guard_pid >/dev/null; do
         as_root kill "-$([ $SECONDS -lt $deadline ] && echo TERM || echo KILL)" "$pid" 2>/dev/null || true
         sleep 0.05
     done
+    wait_for_exit "$pid"
 }
 
 port_in_use() { (exec 3<>"/dev/tcp/$1/$2") 2>/dev/null; }
@@ -197,21 +214,18 @@ kill_vms() {
     for n in "$@"; do
         pids=$(vm_pids "$n")
         # shellcheck disable=SC2086 # a list of PIDs; some may have exited already
-        [ -z "$pids" ] || kill -KILL $pids 2>/dev/null || true
+        [ -z "$pids" ] || { kill -KILL $pids 2>/dev/null || true; wait_for_exit $pids; }
     done
 }
 
 # Stops the daemons of the given hosts together: with SIGTERM first, then by force.
 stop_daemons() {
-    local n pid deadline=$((SECONDS + STOP_SECONDS))
-    for n in "$@"; do pid=$(daemon_pid "$n") && kill -TERM "$pid" 2>/dev/null; done
+    local n pid pids=()
     for n in "$@"; do
-        while pid=$(daemon_pid "$n"); do
-            if [ $SECONDS -ge $deadline ]; then kill -KILL "$pid" 2>/dev/null || true; fi
-            sleep 0.05
-        done
-        rm -f "$(host_dir "$n")/daemon.pid"
+        if pid=$(daemon_pid "$n") && kill -TERM "$pid" 2>/dev/null; then pids+=("$pid"); fi
     done
+    wait_for_exit "${pids[@]}"
+    for n in "$@"; do rm -f "$(host_dir "$n")/daemon.pid"; done
 }
 
 answering_host() { local n; for n in $(host_numbers); do holdfast "$n" status --json >/dev/null 2>&1 && { echo "$n"; return 0; }; done; return 1; }
@@ -502,7 +516,7 @@ kill_host() {
 
     kill -KILL "$pid"
     [ $only_daemon = yes ] || kill_vms "$host"
-    while daemon_pid "$host" >/dev/null; do sleep 0.02; done
+    wait_for_exit "$pid"
 
     if [ $only_daemon = yes ]; then
         start_daemon "$host"

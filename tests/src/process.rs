@@ -2,7 +2,8 @@
 
 use crate::namespaces;
 use crate::wait::{LIMIT, until, wait_for};
-use nix::sys::{ptrace, wait::waitpid};
+use nix::sys::ptrace;
+use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -271,6 +272,20 @@ impl StoppedThread {
     /// Stops the thread of a daemon that has this name.
     pub fn named(pid: u32, name: &str) -> StoppedThread {
         Self::with_id(thread_named(pid, name))
+    }
+
+    /// Calls `end`, which must kill the daemon, and stops the named thread in its exit. The other threads end,
+    /// but the daemon's files stay open, as they do while a busy kernel frees its memory.
+    pub fn at_exit<T>(pid: u32, name: &str, end: impl FnOnce() -> T) -> (StoppedThread, T) {
+        let thread = Pid::from_raw(thread_named(pid, name).cast_signed());
+        ptrace::seize(thread, ptrace::Options::PTRACE_O_TRACEEXIT).expect("the daemon may be traced");
+        let result = end();
+
+        while let WaitStatus::Stopped(_, signal) = waitpid(thread, None).expect("the thread stops") {
+            // The daemon may have been killed meanwhile, which the next stop reports.
+            _ = ptrace::cont(thread, signal);
+        }
+        (StoppedThread(thread), result)
     }
 
     fn with_id(pid: u32) -> StoppedThread {

@@ -3,13 +3,14 @@
 
 use holdfast_tests::command::{json, mark_if_late};
 use holdfast_tests::namespaces::isolated;
-use holdfast_tests::process::{binary, clusters_dir, target_dir};
+use holdfast_tests::process::{StoppedThread, binary, clusters_dir, target_dir};
 use holdfast_tests::record::record_if_corrupt;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{succeed, until, wait_for};
 use serde_json::json;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
+use std::time::Duration;
 
 const X: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../x");
 /// Exit code of timeout(1) when it has ended its command.
@@ -355,6 +356,34 @@ fn the_demo_stays_with_its_owner_and_gives_the_machines_network_back() {
 
         works(&["down", "--dir", &dir]);
         assert_eq!(network(), before);
+    });
+}
+
+#[test]
+fn the_demo_waits_until_a_killed_daemon_has_released_its_ports() {
+    /// Injected duration of the daemon's exit.
+    const SLOW_EXIT: Duration = Duration::from_secs(1);
+
+    isolated(|| {
+        let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
+        let dir = folder.path().join("cluster").to_string_lossy().into_owned();
+        let _cleaned = CleanupGuard(dir.clone());
+        works(&["up", "--detach", "--hosts", "1", "--size", "1G", "--dir", &dir]);
+
+        for line in ["kill 1 --daemon", "kill 1"] {
+            works(&["start", "1", "--dir", &dir]);
+            let pid = std::fs::read_to_string(format!("{dir}/host1/daemon.pid")).expect("the daemon runs");
+            let pid = pid.trim().parse().expect("a PID");
+
+            let run = || from_shell(X).args(line.split(' ')).args(["--dir", &dir]).spawn().expect("./x runs");
+            let (last_thread, mut command) = StoppedThread::at_exit(pid, "data-0", run);
+            std::thread::sleep(SLOW_EXIT);
+            let ended = command.try_wait().expect("it is our child");
+            drop(last_thread);
+
+            assert_eq!(ended, None, "./x {line} ended before the daemon");
+            assert!(command.wait().expect("it is our child").success(), "./x {line}");
+        }
     });
 }
 
