@@ -31,9 +31,10 @@ pub(crate) fn stands_for<'a>(cause: impl Into<Fault<'a>>, effect: impl Into<Faul
         && matches!(effect, Code::HostDown | Code::VmDown | Code::VmFrozen)
         && subject.hosts().any(|host| cause_subject.hosts().all(|own| own != host));
     // A dead host stalls the guests of other hosts only by way of a fault that stops I/O, which has its own code.
-    let is_separate_stall =
-        matches!(effect, Code::VmUnresponsive | Code::TpmUnresponsive | Code::VmThawOverdue)
-            && cause.entry().health != Health::Stalled;
+    let is_separate_stall = matches!(
+        effect,
+        Code::IoWaiting | Code::VmUnresponsive | Code::TpmUnresponsive | Code::VmThawOverdue
+    ) && cause.entry().health != Health::Stalled;
     (cause_severity == Severity::Critical || severity < Severity::Critical)
         && cause.explains(effect)
         && !is_on_other_host

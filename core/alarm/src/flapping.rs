@@ -3,6 +3,7 @@
 //! The alarms still begin and end with their problem. Only the message about the end waits. While it waits, the
 //! operators believe that the fault lasts, so its return is no news.
 
+use crate::causes::stands_for;
 use crate::{Alarm, AlarmRegistry, Severity};
 use holdfast_types::UnixSeconds;
 
@@ -30,7 +31,7 @@ pub(crate) fn is_known_relapse(book: &AlarmRegistry, alarm: &Alarm, now: UnixSec
     };
     // A critical effect gets no message of its own, so the returning fault that causes it must be sent.
     let stops_vms = |effect: &Alarm| {
-        effect.severity == Severity::Critical && !effect.code.may_flap() && alarm.code.explains(effect.code)
+        effect.severity == Severity::Critical && !effect.code.may_flap() && stands_for(alarm, effect)
     };
     alarm.code.may_flap()
         && now.0.abs_diff(alarm.raised.0) < RELAPSE_SECONDS

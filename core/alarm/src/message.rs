@@ -5,7 +5,7 @@
 
 use crate::causes::{can_explain, stands_for};
 use crate::flapping::{is_calm, is_known_relapse};
-use crate::{Alarm, AlarmRegistry, Severity};
+use crate::{Alarm, AlarmRegistry, Health, Severity};
 use alloc::vec::Vec;
 use holdfast_types::UnixSeconds;
 
@@ -69,7 +69,12 @@ impl Message {
 }
 
 /// The alarms that operators know of, and that can explain others.
-pub(crate) struct KnownCauses<'a>(Vec<&'a Alarm>, UnixSeconds);
+pub(crate) struct KnownCauses<'a> {
+    causes: Vec<&'a Alarm>,
+    /// The alarms that stop I/O or guests, sent or not. Another fault explains a guest's stall only by way of these.
+    stalls: Vec<&'a Alarm>,
+    now: UnixSeconds,
+}
 
 impl<'a> KnownCauses<'a> {
     /// Collects the known causes. An informational alarm counts as known, because it stands for an operator's own action.
@@ -78,21 +83,33 @@ impl<'a> KnownCauses<'a> {
             cause.was_sent() || cause.severity == Severity::Info || is_known_relapse(book, cause, now)
         };
         let is_recent = |cause: &&Alarm| has_lasted_until(cause, now, EFFECT_GRACE_SECONDS);
-        let all = book.alarms.values().map(|alarm| &**alarm);
-        Self(all.filter(can_explain).filter(is_recent).filter(is_known).collect(), now)
+        let is_stall = |alarm: &&Alarm| {
+            alarm.code.entry().health == Health::Stalled && has_lasted_until(alarm, now, INCIDENT_SECONDS)
+        };
+
+        let all = book.alarms.values().map(|alarm| &**alarm).filter(can_explain);
+        let causes = all.clone().filter(is_recent).filter(is_known).collect();
+        Self { causes, stalls: all.filter(is_stall).collect(), now }
+    }
+
+    /// Returns true if `effect` follows from `cause`, either directly or by way of a stall.
+    fn leads_to(&self, cause: &Alarm, effect: &Alarm) -> bool {
+        let is_link = |stall: &&Alarm| stands_for(cause, *stall) && stands_for(*stall, effect);
+        stands_for(cause, effect) || self.stalls.iter().any(is_link)
     }
 
     /// Returns true if this alarm needs no message, because its cause is known.
     pub(crate) fn cover(&self, effect: &Alarm) -> bool {
         let is_same_incident = |cause: &Alarm| {
-            let told = cause.notified.max(cause.raised);
-            effect.worsened.unwrap_or(effect.raised).0 <= told.0 + INCIDENT_SECONDS
-                && has_lasted_until(cause, self.1, INCIDENT_SECONDS)
+            // A reminder moves the time of the notification, but begins no incident.
+            let told = cause.notified.0.clamp(cause.raised.0, cause.raised.0 + REMIND_SECONDS / 2);
+            effect.worsened.unwrap_or(effect.raised).0 <= told + INCIDENT_SECONDS
+                && has_lasted_until(cause, self.now, INCIDENT_SECONDS)
         };
         let covers = |cause: &&Alarm| {
-            stands_for(*cause, effect) && (effect.severity < Severity::Critical || is_same_incident(cause))
+            self.leads_to(cause, effect) && (effect.severity < Severity::Critical || is_same_incident(cause))
         };
-        !effect.was_sent() && self.0.iter().any(covers)
+        !effect.was_sent() && self.causes.iter().any(covers)
     }
 }
 
@@ -123,7 +140,7 @@ pub fn due_messages(registry: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> 
         uncovered.into_iter().partition(|alarm| alarm.was_sent() && alarm.worsened.is_none());
     let new_causes = Vec::from_iter(new.iter().copied().filter(can_explain));
     effects.extend(new.extract_if(.., |alarm| {
-        !alarm.was_sent() && new_causes.iter().any(|cause| stands_for(*cause, *alarm))
+        !alarm.was_sent() && new_causes.iter().any(|cause| causes.leads_to(cause, alarm))
     }));
 
     // Each message lists its alarms, most severe first, and the effects that they explain.
@@ -131,7 +148,7 @@ pub fn due_messages(registry: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> 
     let mut add = |about, alarms: Vec<&Alarm>, effects: &[&Alarm]| {
         let mut alarms: Vec<Alarm> = alarms.into_iter().cloned().collect();
         alarms.sort_by_key(|alarm| (core::cmp::Reverse(alarm.severity), alarm.id));
-        let follows = |effect: &&Alarm| alarms.iter().any(|cause| stands_for(cause, *effect));
+        let follows = |effect: &&Alarm| alarms.iter().any(|cause| causes.leads_to(cause, effect));
         let effects = effects.iter().copied().filter(follows).cloned().collect();
         messages.push(Message { kind: about, alarms, effects });
     };
@@ -355,9 +372,54 @@ mod tests {
         assert_eq!(deliver(&mut book, 120..140), [(MessageKind::Raised, Vec::from([Code::VmFrozen]), 0)]);
     }
 
+    const STALLS: [Code; 4] =
+        [Code::IoWaiting, Code::VmUnresponsive, Code::TpmUnresponsive, Code::VmThawOverdue];
+
+    #[test]
+    fn a_stall_that_follows_from_a_dead_host_by_way_of_blocked_writes_is_the_same_incident() {
+        for (stall, (at, effects)) in STALLS.into_iter().flat_map(|it| [(it, (105, 2)), (it, (120, 1))]) {
+            let mut book = AlarmRegistry::default();
+            raise(&mut book, 100, &[problem(Code::HostDown, "2"), problem(Code::WritesBlocked, "")]);
+            let mut told = deliver(&mut book, 100..at);
+
+            raise(&mut book, at, &[problem(stall, "")]);
+            told.extend(deliver(&mut book, at..400));
+            assert_eq!(told, [(MessageKind::Raised, Vec::from([Code::HostDown]), effects)], "{stall:?}");
+        }
+    }
+
+    #[test]
+    fn a_reminder_hides_no_new_critical_effect() {
+        let mut book = AlarmRegistry::default();
+        raise(&mut book, 100, &[problem(Code::HostDown, "2"), problem(Code::VmDown, "2")]);
+        deliver(&mut book, 100..120);
+        let day = 110 + REMIND_SECONDS;
+        assert_eq!(
+            deliver(&mut book, day..day + 20),
+            [(MessageKind::Reminder, Vec::from([Code::HostDown]), 1)]
+        );
+
+        raise(&mut book, day + 20, &[problem(Code::WritesBlocked, "")]);
+        let told = deliver(&mut book, day + 20..day + 100);
+        assert_eq!(told, [(MessageKind::Raised, Vec::from([Code::WritesBlocked]), 0)]);
+    }
+
+    #[test]
+    fn an_unrelated_hung_guest_makes_no_relapse_news() {
+        let mut book = AlarmRegistry::default();
+        raise(&mut book, 100, &[problem(Code::HostDown, "2")]);
+        deliver(&mut book, 100..150);
+        end(&mut book, 150);
+
+        raise(&mut book, 160, &[problem(Code::VmUnresponsive, "")]);
+        raise(&mut book, 160, &[problem(Code::HostDown, "2")]);
+        let told = deliver(&mut book, 160..250);
+        assert_eq!(told, [(MessageKind::Raised, Vec::from([Code::VmUnresponsive]), 0)]);
+    }
+
     #[test]
     fn a_guest_that_stalls_just_after_a_host_has_died_is_sent() {
-        for stall in [Code::VmUnresponsive, Code::TpmUnresponsive, Code::VmThawOverdue] {
+        for stall in STALLS {
             let mut book = AlarmRegistry::default();
             raise(&mut book, 100, &[problem(Code::HostDown, "2")]);
             deliver(&mut book, 100..120);
