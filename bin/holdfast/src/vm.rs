@@ -356,7 +356,9 @@ impl Vm {
             Vm::Rebalance(rebalance) => rebalance.run(context),
             Vm::Migrate { name, to } => context.block_on(async {
                 let task = client.send(&MIGRATE_VM, &name, &MigrateVm { host: to }).await?;
-                task::follow(&client, task.id, context.json()).await?;
+                for id in [task.id].into_iter().chain(task.follower_tasks) {
+                    task::follow(&client, id, context.json()).await?;
+                }
                 print_state(&until_running(&client, &name).await?, context.json())
             }),
             Vm::Console { name } => context.block_on(open_console(&client, &name)),

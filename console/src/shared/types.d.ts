@@ -832,7 +832,7 @@ export type Summary = { backups: (ProtectionCount)[]; ha: HaStatus; hosts: (Host
 export type TableEntry = { check: string; meaning: string; name: string; other_meaning?: string | null; };
 
 /** A long-running operation. */
-export type Task = { actor?: string | null; cancelled?: boolean; description: string; ended_ms?: number | null; error?: string | null; error_code?: string | null; host: number; id: number; is_by_admin?: boolean; is_import?: boolean; is_scheduled?: boolean; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; vm?: string | null; warnings?: (string)[]; };
+export type Task = { actor?: string | null; cancelled?: boolean; description: string; ended_ms?: number | null; error?: string | null; error_code?: string | null; follower_tasks?: (number)[]; host: number; id: number; is_by_admin?: boolean; is_import?: boolean; is_scheduled?: boolean; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; vm?: string | null; warnings?: (string)[]; };
 
 /** A page of a list. */
 export type TaskList = { items: (Task)[]; next?: string | null; revision: number; total: number; };

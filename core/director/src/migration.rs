@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use holdfast_cluster::{
     ClusterMap, CommandOf, DesiredState, DiskBus, HostCapabilities, HostState, NewTask, SingleCommand,
-    UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun, VmStall, needed_mib,
+    StartGraph, UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun, VmStall, needed_mib,
 };
 use holdfast_types::{HostId, Time, VmId};
 
@@ -115,6 +115,17 @@ impl<'a> HostIndex<'a> {
         let mut rest = self.rest_of_group(vm, &self.wishes(vm), host, Motive::Request).unwrap_or_default();
         rest.retain(|other| !self.waiting.contains_key(&other.id));
         rest
+    }
+
+    /// Returns a member of the VM's group whose start is due. The leader may have planned that start beside the VM already.
+    pub fn starting_companion(&self, vm: &Vm, clock: UnixSeconds) -> Option<&'a Vm> {
+        let is_due = |other: &&Vm| {
+            other.run.is_none()
+                && self.waiting.contains_key(&other.id)
+                && self.place(other, clock).is_ok()
+                && !StartGraph::new(self.map).is_waiting(other)
+        };
+        self.wishes(vm).companions.into_iter().map(|(other, _)| other).find(is_due)
     }
 
     pub(crate) fn check_migration(

@@ -67,6 +67,10 @@ pub struct Task {
     /// rollback of a virtual machine has any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// IDs of the tasks that migrate the other virtual machines of a group. Each can fail by itself. Only the answer to a
+    /// migration has any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub follower_tasks: Vec<u64>,
 }
 
 /// The progress of a task.

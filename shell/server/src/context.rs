@@ -306,6 +306,15 @@ impl Context {
         basis: Basis,
         plan: impl Fn(&ClusterMap) -> Result<Vec<SingleCommand>, ApiError>,
     ) -> Result<SingleResult, ApiError> {
+        self.propose_planned_batch(basis, plan).await?.into_first_of_batch()
+    }
+
+    /// Works like [`Self::propose_planned`], but returns the results of all commands.
+    pub(crate) async fn propose_planned_batch(
+        &self,
+        basis: Basis,
+        plan: impl Fn(&ClusterMap) -> Result<Vec<SingleCommand>, ApiError>,
+    ) -> Result<CommandResult, ApiError> {
         self.confirm_caller().await?;
         let needs_same_map = basis == Basis::SameMap || self.target().needs_same_map();
         let mut attempts = Attempts::new(self);
@@ -325,16 +334,14 @@ impl Context {
             self.check_effect(&map, &command)?;
 
             self.shared.check_membership()?;
-            let result = match self.caller().dry_run {
-                true => self.simulate(command).await?,
+            return match self.caller().dry_run {
+                true => self.simulate(command).await,
                 false => match self.submit(command).await? {
                     // The map has changed, so check the commands again.
                     Err(ProposeError::Rejected(CommandError::MapChanged)) => continue,
-                    result => result.map_err(api_error)?,
+                    result => result.map_err(api_error),
                 },
             };
-
-            return result.into_first_of_batch();
         }
     }
 }

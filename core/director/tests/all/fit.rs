@@ -290,6 +290,22 @@ fn a_waiting_member_of_a_group_needs_room_on_the_target_but_no_migration() {
 }
 
 #[test]
+fn a_member_of_a_group_is_starting_only_while_nothing_delays_it() {
+    let is_starting = |rig: &Rig| {
+        let hosts = HostIndex::with_waiting_placed(&rig.map);
+        hosts.starting_companion(rig.vm('a'), CLOCK).is_some()
+    };
+    let group = |layout, waiting| Rig::new(layout, waiting).rule(RuleKind::Together, "ab", true);
+    assert!(is_starting(&group("a||", "b")));
+    assert!(!is_starting(&group("axyz||", "b")), "it has no room");
+
+    let mut rig = group("ab||", "");
+    assert!(!is_starting(&rig), "it runs");
+    rig.crash('b', 5);
+    assert!(!is_starting(&rig), "it waits after its crashes");
+}
+
+#[test]
 fn a_vm_keeps_its_room_while_its_rollback_runs() {
     for (task, expected) in [(Some(TaskId(1)), "bcde|fghi|jklm"), (None, "acde|fghi|jklm")] {
         let mut rig = with_pending_vm(Format::V0_2);

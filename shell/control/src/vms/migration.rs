@@ -9,7 +9,7 @@ use crate::procedures::drive;
 use crate::tasks::TASK_FAILED;
 use crate::{RETRY_DELAY, Shared, unix_seconds};
 use anyhow::{Context, ensure};
-use holdfast_agent::OutgoingMigration;
+use holdfast_agent::{MigrationState, OutgoingMigration};
 use holdfast_api::tasks::Progress;
 use holdfast_cluster::{ClusterMap, Command, Format, Migration, TaskCommand};
 use holdfast_data::boot_time;
@@ -29,9 +29,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Mutex, broadcast, mpsc};
 use tokio::time::{sleep, timeout};
 
-/// Timeout for the QEMU process on the migration target to start. It is long because the VM's disks may
-/// respond slowly.
-const TARGET_START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for a QEMU process of a migration to start. It is long because the VM's disks may respond slowly.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time in which the last bytes of a source that has exited may still arrive.
 const LAST_BYTES_TIME: Duration = Duration::from_secs(5);
 
@@ -49,6 +48,7 @@ pub(crate) async fn send(
     vms: &LocalVms,
     migration: &OutgoingMigration,
 ) -> Result<(), String> {
+    _ = timeout(START_TIMEOUT, wait_for_source_process(shared, vms, migration)).await;
     let process = vms.process(migration.source).ok_or("the VM has no process on this host yet")?;
     if OutgoingMigration::is_too_early(shared.map().format, &process.state().borrow()) {
         return Err("the guest is still starting; try again when it runs".into());
@@ -210,7 +210,7 @@ async fn connect_to_target(shared: &Shared, target: Migration) -> anyhow::Result
 
 /// Receives one stream of a guest that migrates to this host.
 pub(crate) async fn receive(shared: &Shared, vms: &LocalVms, Accepted { host, stream, .. }: Accepted) {
-    match timeout(TARGET_START_TIMEOUT, gather(shared, vms, host, stream)).await {
+    match timeout(START_TIMEOUT, gather(shared, vms, host, stream)).await {
         // QEMU exits if any memory is missing, and the agent reports that.
         Ok(Ok(Some((process, transfer)))) => tokio::select! {
             _ = transfer.finish() => {}
@@ -284,6 +284,15 @@ async fn gather(
     }
 
     Ok(Some((id, carriers.carry(memory, streams, None)?)))
+}
+
+/// Waits until the source process has started, or the migration has ended. A VM may have to follow its group at once.
+async fn wait_for_source_process(shared: &Shared, vms: &LocalVms, migration: &OutgoingMigration) {
+    let is_starting =
+        || vms.process(migration.source).is_none_or(|it| *it.state().borrow() == Lifecycle::Starting);
+    while is_starting() && migration.state(&shared.map()) == MigrationState::UnderWay {
+        sleep(RETRY_DELAY).await;
+    }
 }
 
 /// Waits until the migration's target process is ready to receive the guest. The VM agent starts that process

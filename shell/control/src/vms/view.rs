@@ -493,6 +493,7 @@ pub fn task(map: &ClusterMap, task: &holdfast_cluster::Task, progress: Option<Pr
         vm: vm.map(|vm| vm.name.clone()),
         result: task_result(map, task, state),
         warnings: Vec::new(),
+        follower_tasks: Vec::new(),
     }
 }
 

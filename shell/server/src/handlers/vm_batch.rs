@@ -193,7 +193,8 @@ impl Context {
                 };
                 if !has_arrived {
                     let task = self.migrate(&vm.name, request).await?;
-                    self.success_of(task).await?;
+                    let warnings = self.failures_of(&task.follower_tasks).await?;
+                    return self.success_of(task).await.map(|()| warnings);
                 }
             }
             VmWork::Snapshot(request) => {
@@ -219,6 +220,16 @@ impl Context {
             }
         }
         Ok(Vec::new())
+    }
+
+    /// Waits for the end of these tasks. Returns a sentence for each one that has failed.
+    async fn failures_of(&self, tasks: &[u64]) -> Result<Vec<String>, ApiError> {
+        let mut failures = Vec::new();
+        for id in tasks.iter().copied().map(TaskId) {
+            let what = self.show_new_task(id).await?.description;
+            failures.extend(self.end_of_task(id).await.map(|why| format!("Could not {what}: {why}.")));
+        }
+        Ok(failures)
     }
 
     /// Waits for the end of a task, and fails with its error.

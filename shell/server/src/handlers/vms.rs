@@ -1,7 +1,7 @@
 //! API handlers for VMs.
 
 use super::vm_refusals::explain;
-use crate::context::Context;
+use crate::context::{Basis, Context};
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
 use holdfast_api::console::Console;
@@ -15,11 +15,11 @@ use holdfast_api::vms::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, Deletion, DesiredState, Format, MAX_BATCH, ObjectType, SingleCommand,
-    SingleResult, Subject, VmCommand, VmExit, VmExitKind, VmRun, VmStall,
+    ClusterMap, Command, CommandError, Deletion, DesiredState, Format, MAX_BATCH, ObjectType, RuleKind,
+    SingleCommand, SingleResult, Subject, VmCommand, VmExit, VmExitKind, VmRun, VmStall,
 };
 use holdfast_control::observe::report::ask_for_reports;
-use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::rejection::{TypedResult, rejected, unexpected_result};
 use holdfast_control::tasks::local_task;
 use holdfast_control::vms::ResetVm;
 use holdfast_control::vms::guest_agent::{Freeze, MAX_FREEZE, Thaw};
@@ -31,6 +31,7 @@ use holdfast_director::{HostIndex, migration, obstacles, outlook, waits_for_host
 use holdfast_events::{Channel, PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_types::{Growing, HostId, VmId};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -312,6 +313,38 @@ impl Context {
     pub(super) async fn migrate(&self, name: &str, request: MigrateVm) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?;
+        // The commands do not check whether another member of the group has started, or has lost its room.
+        let is_in_group = map.rules.values().any(|rule| rule.kind == RuleKind::Together && rule.selects(vm));
+        let basis = if is_in_group { Basis::SameMap } else { Basis::AnyMap };
+
+        let events = Mutex::new(Vec::new());
+        let plan = |map: &ClusterMap| {
+            let (to, group) = self.plan_migration(map, name, &request)?;
+            *events.lock() = group.iter().map(|vm| VmEvent::MigrationRequested { to }.of(&vm.name)).collect();
+            group.into_iter().map(|vm| self.migration_command(map, vm, to)).collect()
+        };
+        let results = self.propose_planned_batch(basis, plan).await?.into_batch()?;
+
+        let mut tasks = Vec::new();
+        for (result, event) in results.into_iter().zip(events.into_inner()) {
+            let SingleResult::Task(id) = result.map_err(rejected)? else { return Err(unexpected_result()) };
+            self.audit(event);
+            tasks.push(id);
+        }
+
+        let (own, followers) = tasks.split_first().ok_or_else(unexpected_result)?;
+        let follower_tasks = followers.iter().map(|id| id.0).collect();
+        Ok(Task { follower_tasks, ..self.show_new_task(*own).await? })
+    }
+
+    /// Returns the target of a requested migration, and the VMs that must move. The named VM comes first.
+    fn plan_migration<'a>(
+        &self,
+        map: &'a ClusterMap,
+        name: &str,
+        request: &MigrateVm,
+    ) -> Result<(HostId, Vec<&'a holdfast_cluster::Vm>), ApiError> {
+        let vm = self.find_vm(map, name)?;
         let refused = |why: String, next: &str| ApiError::new(ErrorKind::Refused, why).hint(next);
         let source = vm.run.ok_or_else(|| does_not_run(name))?.host;
 
@@ -326,14 +359,22 @@ impl Context {
             ApiError::new(ErrorKind::Refused, format!("virtual machine {name} cannot migrate: {why}"))
         })?;
 
-        let hosts = HostIndex::with_waiting_placed(&map);
-        let to = match request.host {
+        let hosts = HostIndex::with_waiting_placed(map);
+        if let Some(other) = hosts.starting_companion(vm, unix_seconds()) {
+            let other = &self.find_vm(map, &other.name)?.name;
+            let why = format!(
+                "virtual machine {name} cannot migrate: {other}, which a rule keeps with it, is starting"
+            );
+            return Err(refused(why, "try again in a moment"));
+        }
+
+        let to = match &request.host {
             None => hosts.migration_target(vm).map_err(|why| {
                 let next = "see `holdfast vm show` and `holdfast host ls`";
                 refused(format!("no other host can take virtual machine {name}: {why}"), next)
             })?,
             Some(host) => {
-                let to = self.find_host(&host)?;
+                let to = self.find_host(host)?;
                 hosts.can_take(vm, to).map_err(|why| {
                     let next = match why {
                         migration::Obstacle::Rule(_) | migration::Obstacle::Group(_) => &format!(
@@ -354,29 +395,24 @@ impl Context {
         let mut group = vec![&**vm];
         for follower in hosts.followers(vm, to) {
             // The caller needs the right to migrate each of them.
-            group.push(self.find_vm(&map, &follower.name)?);
+            group.push(self.find_vm(map, &follower.name)?);
         }
+        Ok((to, group))
+    }
 
-        let mut commands = Vec::new();
-        for vm in &group {
-            let mut command =
-                migration::command(&map, vm, to, unix_seconds()).ok_or_else(|| does_not_run(&vm.name))?;
-
-            // Record the caller as the author of the task.
-            if let SingleCommand::Vm(VmCommand::Migrate { task, .. }) = &mut command {
-                *task = local_task(task.host, Some(self.caller()), &map, task.description.clone()).into();
-            }
-            commands.push(command);
+    /// Builds the command of a migration, with the caller as the author of its task.
+    fn migration_command(
+        &self,
+        map: &ClusterMap,
+        vm: &holdfast_cluster::Vm,
+        to: HostId,
+    ) -> Result<SingleCommand, ApiError> {
+        let mut command =
+            migration::command(map, vm, to, unix_seconds()).ok_or_else(|| does_not_run(&vm.name))?;
+        if let SingleCommand::Vm(VmCommand::Migrate { task, .. }) = &mut command {
+            *task = local_task(task.host, Some(self.caller()), map, task.description.clone()).into();
         }
-
-        // If another change has just taken the room, no VM of the group may leave without the others.
-        let first = self.propose_atomically(commands).await?;
-        for vm in &group {
-            self.audit(VmEvent::MigrationRequested { to }.of(&vm.name));
-        }
-
-        let SingleResult::Task(id) = first else { return Err(unexpected_result()) };
-        self.show_new_task(id).await
+        Ok(command)
     }
 
     /// Lists VMs, sorted by name.
