@@ -167,6 +167,16 @@ show_costs() {
         printf "All tests took %d processor seconds. The machine worked for %d, and was idle for %d.\n", total, m[3] - m[1], m[4] - m[2] }' "$costs"
 }
 
+# Tests the provider and the collection at the same time, because both wait for much of it. Unlike a background
+# job, the pipeline ends at Ctrl-C.
+test_integrations() {
+    local log=$HOLDFAST_RECORD/provider.log status=0
+    install_packages zip
+    { test_provider "$HOLDFAST_RECORD/skipped" >"$log" 2>&1; } | test_ansible || status=1
+    cat "$log"
+    return $status
+}
+
 run_tests() {
     local log failed=0 passed broken left_out skipped flaky ignored=() packages=() filter began
     if cut -d '|' -f 1 <(suites) | grep -xF -- "${1:-}" >/dev/null; then run_suite "$@"; return; fi
@@ -212,8 +222,7 @@ select a crate with 'package(NAME)', or a test program with 'binary(NAME)'; ./x 
     touch "$HOLDFAST_RECORD/skipped"
     [ "${1:-}" != --all ] || ignored_tests >>"$HOLDFAST_RECORD/skipped" || failed=1
     keep_what_failed
-    [ "${1:-}" != --all ] || (test_provider "$HOLDFAST_RECORD/skipped") || failed=1
-    [ "${1:-}" != --all ] || (test_ansible) || failed=1
+    [ "${1:-}" != --all ] || test_integrations || failed=1
 
     read -r passed broken left_out < <(totals_of "$log")
     skipped=$(sort -u "$HOLDFAST_RECORD/skipped")
