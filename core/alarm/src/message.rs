@@ -71,7 +71,7 @@ impl Message {
 /// The alarms that operators know of, and that can explain others.
 pub(crate) struct KnownCauses<'a> {
     causes: Vec<&'a Alarm>,
-    /// The alarms that stop I/O or guests, sent or not. Another fault explains a guest's stall only by way of these.
+    /// The unmuted alarms that stop I/O or guests, sent or not. Another fault explains a guest's stall only by way of these.
     stalls: Vec<&'a Alarm>,
     now: UnixSeconds,
 }
@@ -84,7 +84,9 @@ impl<'a> KnownCauses<'a> {
         };
         let is_recent = |cause: &&Alarm| has_lasted_until(cause, now, EFFECT_GRACE_SECONDS);
         let is_stall = |alarm: &&Alarm| {
-            alarm.code.entry().health == Health::Stalled && has_lasted_until(alarm, now, INCIDENT_SECONDS)
+            alarm.code.entry().health == Health::Stalled
+                && has_lasted_until(alarm, now, INCIDENT_SECONDS)
+                && book.muted_until(alarm, now).is_none()
         };
 
         let all = book.alarms.values().map(|alarm| &**alarm).filter(can_explain);
@@ -94,7 +96,11 @@ impl<'a> KnownCauses<'a> {
 
     /// Returns true if `effect` follows from `cause`, either directly or by way of a stall.
     fn leads_to(&self, cause: &Alarm, effect: &Alarm) -> bool {
-        let is_link = |stall: &&Alarm| stands_for(cause, *stall) && stands_for(*stall, effect);
+        let is_link = |stall: &&Alarm| {
+            stall.ended.is_none_or(|ended| ended >= effect.raised)
+                && stands_for(cause, *stall)
+                && stands_for(*stall, effect)
+        };
         stands_for(cause, effect) || self.stalls.iter().any(is_link)
     }
 
@@ -385,6 +391,36 @@ mod tests {
             raise(&mut book, at, &[problem(stall, "")]);
             told.extend(deliver(&mut book, at..400));
             assert_eq!(told, [(MessageKind::Raised, Vec::from([Code::HostDown]), effects)], "{stall:?}");
+        }
+    }
+
+    #[test]
+    fn blocked_writes_that_are_muted_or_over_hide_no_stall() {
+        for is_muted in [true, false] {
+            let mut book = AlarmRegistry::default();
+            raise(&mut book, 100, &[problem(Code::HostDown, "2"), problem(Code::WritesBlocked, "")]);
+            let change = match is_muted {
+                true => AlarmChange::Mute(Mute {
+                    id: 0,
+                    code: Some(Code::WritesBlocked),
+                    subject: None,
+                    until: UnixSeconds(1000),
+                    reason: "a test volume".into(),
+                    actor: "ops".into(),
+                }),
+                false => AlarmChange::Evaluated {
+                    raised: Vec::new(),
+                    changed: Vec::new(),
+                    ended: [2].into(),
+                    now: UnixSeconds(105),
+                },
+            };
+            assert_eq!(book.apply(change), Ok(true));
+            deliver(&mut book, 105..120);
+
+            raise(&mut book, 120, &[problem(Code::IoWaiting, "")]);
+            let told = deliver(&mut book, 120..140);
+            assert_eq!(told, [(MessageKind::Raised, Vec::from([Code::IoWaiting]), 0)], "{is_muted}");
         }
     }
 
