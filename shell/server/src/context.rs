@@ -327,7 +327,9 @@ impl Context {
                 map_after(&map, &commands).map_err(rejected)?;
             }
             // The check of a delegate's share holds only for the map that it has seen.
-            let command = match needs_same_map || are_several || self.is_delegate() {
+            let is_tied = needs_same_map || are_several || self.is_delegate();
+            // A dry run changes nothing, so another change of the map must not make it fail.
+            let command = match is_tied && !self.caller().dry_run {
                 true => Command::AtVersion { version: map.version, commands },
                 false => Command::Batch(commands),
             };

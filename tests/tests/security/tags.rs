@@ -4,8 +4,9 @@ use crate::api::Client;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::process::Signal;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
-use holdfast_tests::{until, wait_for};
+use holdfast_tests::{socket, until, wait_for};
 use serde_json::{Value, json};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// A part of the name of everything that the user must not see.
 const FOREIGN: &str = "payroll";
@@ -594,4 +595,38 @@ fn work(cluster: &Cluster, user: &Client, operation: &Operation, own: &Objects) 
             finish(cluster, &task);
         }
     }
+}
+
+#[test]
+fn a_groups_migration_needs_the_right_on_each_member_that_moves_and_its_dry_run_ignores_other_changes() {
+    let cluster = Cluster::start(3);
+    create(&cluster, "mine", "office");
+    create(&cluster, "partner", "shop");
+    cluster.cli(1, &["rule", "add", "pair", "--together", "mine,partner"]);
+    cluster.cli(1, &["vm", "start", "mine"]);
+    let token = cluster.json(1, &["api-token", "create", "desk", "--role", "operator", "--tag", "office"]);
+    let user = Client::new(&cluster, 1, format!("Authorization: Bearer {}", text(&token["token"])));
+    let dry_run = "/v1/vms/mine/migrate?dry_run=true";
+
+    let is_done = AtomicBool::new(false);
+    let keep_changing = |host: usize| {
+        for number in (0..).take_while(|_| !is_done.load(Relaxed)) {
+            let change = json!({"note": format!("change {number} through {host}")}).to_string();
+            socket::request(cluster.dir(host), "PATCH", "/v1/vms/partner", &change);
+        }
+    };
+    let failures = std::thread::scope(|scope| {
+        for host in 1..=3 {
+            scope.spawn(move || keep_changing(host));
+        }
+        let failures = (0..60).filter(|_| cluster.post(2, dry_run, &json!({})).is_none()).count();
+        is_done.store(true, Relaxed);
+        failures
+    });
+    assert!(text(&cluster.vm("partner")["note"]).starts_with("change"));
+    assert_eq!(failures, 0);
+
+    cluster.cli(1, &["vm", "start", "partner"]);
+    let (status, answer) = call(&user, "POST", dry_run, &json!({}));
+    assert!(status == 403 && answer.contains("you may not migrate partner"), "{status} {answer}");
 }

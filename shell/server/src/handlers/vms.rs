@@ -361,7 +361,7 @@ impl Context {
 
         let hosts = HostIndex::with_waiting_placed(map);
         if let Some(other) = hosts.starting_companion(vm, unix_seconds()) {
-            let other = &self.find_vm(map, &other.name)?.name;
+            let other = &other.name;
             let why = format!(
                 "virtual machine {name} cannot migrate: {other}, which a rule keeps with it, is starting"
             );
@@ -394,8 +394,13 @@ impl Context {
 
         let mut group = vec![&**vm];
         for follower in hosts.followers(vm, to) {
-            // The caller needs the right to migrate each of them.
-            group.push(self.find_vm(map, &follower.name)?);
+            self.require_vm(follower).map_err(|_| {
+                let other = &follower.name;
+                let why =
+                    format!("you may not migrate {other}, which a rule keeps with virtual machine {name}");
+                ApiError::new(ErrorKind::Forbidden, why).hint("ask an operator who has both of them")
+            })?;
+            group.push(follower);
         }
         Ok((to, group))
     }
