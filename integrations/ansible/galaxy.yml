@@ -1,6 +1,6 @@
 namespace: holdfast
 name: cluster
-version: 0.2.0
+version: 0.3.0
 readme: README.md
 authors: [The Holdfast authors]
 description: Sets up a Holdfast cluster, and manages its virtual machines

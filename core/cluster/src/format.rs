@@ -19,8 +19,10 @@ impl Format {
     pub const FIRST: Format = Format(54);
     /// The format of version 0.2.
     pub const V0_2: Format = Format(55);
+    /// The format of version 0.3.
+    pub const V0_3: Format = Format(56);
     /// The latest format that this build supports. A new cluster begins in it.
-    pub const KNOWN: Format = Format::V0_2;
+    pub const KNOWN: Format = Format::V0_3;
 
     /// Returns true if this build can read the format.
     pub fn is_supported(self) -> bool {
