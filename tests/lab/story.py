@@ -328,6 +328,7 @@ def multipath():
     """open-iscsi and multipathd keep a volume through the loss of each of two paths."""
     manual(ALPHA, "holdfast volume create demo --size 40G", {"40G": "64M"})
     set_up_iscsi()
+    manual(ALPHA, "holdfast volume set demo --add-clients chap:vmhost")
     log_in(GAMMA, "demo", ALPHA, BETA)
     for server in ALPHA, BETA:
         wait_for_paths(GAMMA)
@@ -360,6 +361,7 @@ def cut_off(agent, paths):
     set_up_iscsi()
     volume = agent.replace("_", "-")
     ALPHA.run(f"holdfast volume create {volume} --size 64M")
+    manual(ALPHA, "holdfast volume set demo --add-clients chap:vmhost", {"demo": volume})
     devices = {client: log_in(client, volume, *targets) for client, targets in paths.items()}
     read = f"dd if={devices[BETA]} bs=1M count=1 iflag=direct status=none | tr -d ' \\0'"
     for client in GAMMA, BETA:

@@ -153,7 +153,13 @@ fn create_and_connect(
     let shard = control.dispatcher.layout().of_volume(volume).expect("the map was dispatched");
     let kind = FrontEndKind::Nbd;
     let client = ClientKind::Initiator;
-    let opening = ConnectionInfo { kind, client, portal: String::new(), entropy: [0; 32] };
+    let opening = ConnectionInfo {
+        kind,
+        client,
+        origin: holdfast_types::ClientOrigin::Privileged,
+        portal: String::new(),
+        entropy: [0; 32],
+    };
 
     control.post(shard, Input::SessionOpened { connection, opening });
     control.post(shard, Input::SessionBytes { connection, bytes: Client::login(&name) });

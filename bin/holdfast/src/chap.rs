@@ -4,37 +4,43 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::Subcommand;
-use holdfast_api::chap::{CHAP, CLEAR_CHAP, SET_CHAP, SetChap};
+use holdfast_api::chap::{CHAP, CLEAR_CHAP, ChapAccount, ChapStatus, RemoveChap, SET_CHAP, SetChap};
 use std::io::Read;
 use std::path::PathBuf;
 
-/// Configure CHAP authentication for iSCSI initiators
+/// Manage the accounts with which iSCSI initiators log in
 #[derive(Subcommand)]
 pub enum Chap {
-    /// Require this user name and secret for every iSCSI login (CHAP, RFC 1994), instead of the earlier ones
+    /// Add an account or replace its secret; every iSCSI login then needs an account (CHAP, RFC 1994)
     #[command(after_help = "Examples:
   holdfast chap set --user vmhost --secret-file secret.txt
-  pwgen -s 16 1 | tee secret.txt | holdfast chap set --user vmhost --secret-file -")]
+  pwgen -s 16 1 | tee secret.txt | holdfast chap set --user vmhost --secret-file -
+
+Give each client an account of its own. `holdfast volume set demo --add-clients chap:vmhost` opens
+a volume to it.")]
     Set {
-        /// User name that initiators log in with
+        /// User name that the initiator logs in with
         #[arg(long, value_parser = user)]
         user: String,
         /// File with the secret (12 to 255 characters), or - for standard input
         #[arg(long, value_name = "FILE")]
         secret_file: PathBuf,
-        /// End the iSCSI sessions on all hosts, so that every initiator must log in with this secret
+        /// End the iSCSI sessions on all hosts, so that every initiator must log in again
         #[arg(long)]
         disconnect: bool,
     },
-    /// Show whether iSCSI logins require CHAP, and the user name
+    /// List the accounts, with the volumes that each may open
     #[command(after_help = "Examples:
   holdfast chap show")]
     Show,
-    /// Disable CHAP. Remote access requires CHAP, so hosts that serve iSCSI to other hosts then reject every
+    /// Remove an account, and end its sessions. Without any account, hosts that serve iSCSI to other hosts reject every
     /// login
     #[command(after_help = "Examples:
-  holdfast chap rm")]
-    Rm,
+  holdfast chap rm vmhost")]
+    Rm {
+        /// User name of the account [default: all accounts]
+        user: Option<String>,
+    },
 }
 
 fn user(text: &str) -> Result<String, String> {
@@ -50,35 +56,60 @@ impl Chap {
         match self {
             Chap::Set { user, secret_file, disconnect } => {
                 let chap = SetChap { user, secret: secret(secret_file)?, disconnect };
-                let replaced_user = context.ask(&CHAP, ())?.user.filter(|old| *old != chap.user);
-
+                let before = context.ask(&CHAP, ())?;
                 let done = context.send(&SET_CHAP, (), &chap)?;
-                let mut text = String::from(if disconnect {
-                    "iSCSI logins require CHAP. Each host ends its sessions as it learns this."
-                } else {
-                    "New iSCSI logins require CHAP. Existing sessions stay connected."
-                });
-                if let Some(old) = replaced_user {
-                    text += &format!(" User {} can no longer log in.", output::printable(&old));
-                }
-                output::done(context.json(), &done, &text)
+                let after = context.ask(&CHAP, ())?;
+                output::done(context.json(), &done, &output::printable(&set_text(&chap, &before, &after)))
             }
 
             Chap::Show => {
                 let status = context.ask(&CHAP, ())?;
-                let text = match &status.user {
-                    Some(user) => format!("iSCSI logins require CHAP as user {}.", output::printable(user)),
-                    None => "CHAP is off; `holdfast chap set` turns it on.".into(),
-                };
-                output::done(context.json(), &status, &text)
+                if context.json() {
+                    return output::json(&status);
+                }
+                let row = |it: &ChapAccount| [it.user.clone(), volumes_text(it)];
+                let rows = status.accounts.iter().map(row).collect();
+                output::table(["USER", "VOLUMES"], rows, "CHAP is off; `holdfast chap set` turns it on.")
             }
 
-            Chap::Rm => {
-                let done = context.ask(&CLEAR_CHAP, ())?;
-                output::done(context.json(), &done, "iSCSI logins no longer require CHAP.")
+            Chap::Rm { user } => {
+                let text = match &user {
+                    Some(user) => format!("Account {} is removed.", output::printable(user)),
+                    None => "All accounts are removed, and iSCSI logins no longer require CHAP.".into(),
+                };
+                let done = context.query(&CLEAR_CHAP, (), &RemoveChap { user })?;
+                output::done(context.json(), &done, &text)
             }
         }
     }
+}
+
+fn volumes_text(account: &ChapAccount) -> String {
+    if account.volumes.is_empty() { "none".into() } else { account.volumes.join(", ") }
+}
+
+/// Describes the result of `chap set`, and what became of the other accounts.
+fn set_text(chap: &SetChap, before: &ChapStatus, after: &ChapStatus) -> String {
+    let mut text = String::from(if chap.disconnect {
+        "iSCSI logins require CHAP. Each host ends its sessions as it learns this."
+    } else {
+        "New iSCSI logins require CHAP. Existing sessions stay connected."
+    });
+
+    let (own, others): (Vec<_>, Vec<_>) = after.accounts.iter().partition(|it| it.user == chap.user);
+    if own.iter().any(|account| account.volumes.is_empty()) {
+        text += " The account has no volume yet; `holdfast volume set NAME --add-clients chap:USER` gives it one.";
+    }
+    if !others.is_empty() {
+        text += " The other accounts stay; `holdfast chap show` lists them.";
+    }
+
+    // A cluster has only one account until its upgrade is confirmed.
+    let is_kept = |user: &&String| **user == chap.user || others.iter().any(|it| it.user == **user);
+    if let Some(old) = before.user.as_ref().filter(|user| !is_kept(user)) {
+        text += &format!(" User {old} can no longer log in.");
+    }
+    text
 }
 
 fn secret(path: PathBuf) -> Result<String, Failure> {

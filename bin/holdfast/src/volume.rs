@@ -1,6 +1,7 @@
 //! `holdfast volume`.
 
 mod check;
+mod settings;
 
 use crate::failure::Failure;
 use crate::global::Context;
@@ -22,7 +23,7 @@ use holdfast_control::copies_text;
 /// Create, resize, snapshot, check and delete volumes
 #[derive(Subcommand)]
 pub enum Volume {
-    /// Create a thin volume; every host immediately serves it over iSCSI and NBD
+    /// Create a thin volume; every host immediately serves it to root, over iSCSI and NBD
     #[command(after_help = "Examples:
   holdfast volume create demo --size 4G
   holdfast volume create scratch --size 512MiB --copies 2")]
@@ -65,22 +66,20 @@ pub enum Volume {
         #[arg(long, value_parser = value::volume_size)]
         size: u64,
     },
-    /// Change the number of copies of a volume; it may be in use
+    /// Change the clients or the number of copies of a volume; it may be in use
     #[command(after_help = "Examples:
+  holdfast volume set demo --add-clients chap:vmhost,nbd:192.0.2.7,local:libvirt-qemu
   holdfast volume set demo --copies 3
   holdfast volume set scratch --copies 1 --yes
+
+A client is chap:USER for an account of `holdfast chap set`, nbd:ADDRESS or nbd:NETWORK/PREFIX for
+NBD from another host, or local:ACCOUNT for an account in a host's `local_users`. It can read and
+write the volume, and read its snapshots. Root on a host needs no entry.
 
 New copies are built in the background, with all snapshots. The origins of a clone get as many
 copies as the clone. Lowering the number needs that many in-sync copies of every segment, and
 first checks them, which reads the whole volume.")]
-    Set {
-        /// Volume name
-        #[arg(value_parser = value::stored_volume)]
-        name: String,
-        /// Number of copies, on separate hosts
-        #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
-        copies: u8,
-    },
+    Set(settings::Set),
     #[command(subcommand)]
     Snapshot(snapshot::VolumeSnapshot),
     #[command(subcommand)]
@@ -247,11 +246,7 @@ impl Volume {
                 changed(context, &volume, "is resized")
             }
 
-            Volume::Set { name, copies } => {
-                let changed = set_copies(context, SubjectType::Volume, &name, copies)?;
-                output::done(context.json(), &changed, &changed_copies_text(&changed, copies))
-            }
-
+            Volume::Set(set) => set.run(context),
             Volume::Snapshot(command) => command.run(context),
             Volume::SnapshotSchedule(command) => command.run(context),
 
@@ -466,6 +461,7 @@ fn text(detail: &volumes::VolumeDetail, losses: &str, names: &HostNames) -> Stri
         volume.iqn
     );
     text.extend(volume.origin.iter().map(|origin| format!("clone of {origin}\n")));
+    text.push_str(&format!("clients  {}\n", settings::clients_text(volume)));
     text.push_str(losses);
     text.push('\n');
 

@@ -453,7 +453,7 @@ fn a_chap_secret_comes_from_standard_input_and_is_never_printed() {
     assert!(String::from_utf8_lossy(&output.stdout).contains("User earlier can no longer log in."));
     assert_eq!(cluster.sent("PUT /v1/chap", "secret"), ["correct-horse-battery"]);
     cluster.ok("chap rm");
-    assert_eq!(cluster.requests(), ["GET /v1/chap", "PUT /v1/chap", "DELETE /v1/chap"]);
+    assert_eq!(cluster.requests(), ["GET /v1/chap", "PUT /v1/chap", "GET /v1/chap", "DELETE /v1/chap"]);
 }
 
 /// Makes the host log an event that ends with `text`.

@@ -82,6 +82,10 @@ function ClientsTab({ volume }: { volume: Objects["volume"] }) {
   const { sessions = [], urls = [], reservations } = useDetail(volume);
   return (
     <>
+      <Section title="Open to" tools={<Buttons of="volume" it={volume} part="clients" />}>
+        <Table rows={volume.clients ?? []} id={(client) => client} empty="No client but root on a host." texts
+          columns={[{ title: "Client", by: (client) => client, grow: true }]} />
+      </Section>
       {reservations && (
         <Section title="SCSI reservations" tools={<Buttons of="volume" it={volume} part="reservations" />}>
           <p>{reservations.kind ? `Type: ${reservations.kind}` : "Nobody holds a reservation, so every client may write."}</p>

@@ -72,6 +72,7 @@ export const COMMANDS: Record<string, string | string[]> = {
 
   "POST /volumes": "volume create <name> --size:size --copies --pool",
   "POST /volumes/*/resize": "volume resize $1 --size:size",
+  "PATCH /volumes/*/clients": "volume set $1 --clients:exact",
   "POST /volumes/*/flatten": "volume flatten $1",
   "POST /volumes/*/resolve": "volume resolve $1 --keep",
   "POST /volumes/*/salvage": "volume salvage $1",
@@ -160,6 +161,7 @@ export const COMMANDS: Record<string, string | string[]> = {
   "DELETE /api-tokens/*": "api-token rm $1",
   "POST /credentials/adopt": "credential adopt <kind> <name>",
   "PUT /chap": "chap set --user --secret-file=secret:file",
+  "DELETE /chap": "chap rm <user>",
   "PUT /certificate": "certificate set --name --cert=chain:file --key:file",
   "DELETE /certificate": "certificate rm",
 };

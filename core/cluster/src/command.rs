@@ -148,7 +148,12 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
         match self {
             CommandOf::RaiseFormat { .. } => true,
             CommandOf::Batch(commands) | CommandOf::AtVersion { commands, .. } => {
-                commands.as_ref().iter().all(|command| command.is_allowed_in(agreed))
+                // A batch that raises the format may carry the commands that convert the map.
+                let raised = commands.as_ref().iter().fold(agreed, |format, command| match command {
+                    CommandOf::RaiseFormat { to } => format.max(*to),
+                    _ => format,
+                });
+                commands.as_ref().iter().all(|command| command.is_allowed_in(raised))
             }
             _ => self.format() <= agreed,
         }

@@ -64,6 +64,7 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "warm imports, and imports that continue after an interruption"),
     (Format::V0_2, "IDs for pools, rules, policies, targets, API tokens and login providers"),
     (Format::V0_2, "a single verified backup in the status of backups"),
+    (Format::V0_3, "a list of clients for each volume, and several CHAP accounts"),
 ];
 
 /// A daemon's statement in its heartbeats about the formats that it supports.
@@ -242,6 +243,10 @@ mod tests {
         let raising = Command::Batch(vec![other, SingleCommand::RaiseFormat { to }]);
         assert_eq!(raising.format(), to);
         assert!(raising.is_allowed_in(Format::FIRST));
-        assert!(!raising.is_allowed_in(Format(Format::FIRST.0 - 1)), "the other command is too new");
+
+        let conversion = SingleCommand::Volume(crate::VolumeCommand::InheritClients(vec![]));
+        let raising = |to| Command::Batch(vec![conversion.clone(), SingleCommand::RaiseFormat { to }]);
+        assert!(raising(Format::V0_3).is_allowed_in(Format::FIRST));
+        assert!(!raising(Format::V0_2).is_allowed_in(Format::FIRST), "the other command is too new");
     }
 }

@@ -59,6 +59,10 @@ pub const FULL_FRACTION: u64 = 64;
 pub const FREE_SPACE_REPORT_FRACTION: u64 = 100;
 /// Allowed lengths of a CHAP secret. RFC 3720 8.2.1 requires at least 96 bits.
 pub const CHAP_SECRET_BYTES: core::ops::RangeInclusive<usize> = 12..=255;
+/// Maximum number of CHAP accounts.
+pub const MAX_CHAP_ACCOUNTS: usize = 1024;
+/// Maximum number of entries in a volume's list of clients.
+pub const MAX_VOLUME_CLIENTS: usize = 64;
 /// Maximum number of VMs in a cluster.
 pub const MAX_VMS: usize = 16_384;
 /// Maximum number of CPUs per VM.

@@ -54,7 +54,7 @@ pub struct ClusterMap {
     /// The map version up to which registrations may have been evicted from `sessions`. A login of an unknown
     /// nexus is rejected if it saw only an earlier map, because an evicted session may have superseded it.
     pub sessions_forgotten: u64,
-    /// The CHAP account that iSCSI logins must authenticate with, if set.
+    /// The only CHAP account before format 56. Use [`ClusterMap::all_chap_accounts`].
     pub chap: Option<Chap>,
     /// Every host ends its iSCSI sessions when this number rises.
     pub iscsi_disconnects: u64,
@@ -147,6 +147,8 @@ pub struct ClusterMap {
     pub assigned_ids: crate::AssignedIds,
     /// True once an operator has agreed that copies, votes and spare memory follow the failure domains.
     pub spreads_over_domains: bool,
+    /// The CHAP accounts by their user names.
+    pub chap_accounts: BTreeMap<String, Growing<Chap>>,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

@@ -9,7 +9,7 @@ use crate::route::sessions::SessionTransfer;
 use crate::shards::{Layout, ShardId, ShardMessage};
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
-use holdfast_cluster::{ClusterMap, FenceTarget, Requester, SessionKey};
+use holdfast_cluster::{ClusterMap, FenceTarget, ConnectedClient, SessionKey};
 use holdfast_replication::wire::Frame;
 use holdfast_replication::{CheckReport, ReplicationEvent};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, StoreEvent};
@@ -241,7 +241,7 @@ pub struct Registration {
 /// The clients that can reach a listening socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClientKind {
-    /// Any initiator. It can open every volume, but cannot act as a VM's process.
+    /// Any initiator. Its origin decides which volumes it can open. It cannot act as a VM's process.
     Initiator,
     /// The daemon's own helpers, and QEMU processes that were started without a socket of their own. They can
     /// open every volume, and name their process in the export name.
@@ -255,6 +255,7 @@ pub enum ClientKind {
 pub struct ConnectionInfo {
     pub kind: FrontEndKind,
     pub client: ClientKind,
+    pub origin: holdfast_types::ClientOrigin,
     /// The local address that the initiator connected to, used for discovery.
     pub portal: String,
     /// Random bytes for CHAP challenges.
@@ -299,7 +300,7 @@ pub enum Output {
     EndSession(Registration),
     /// Reads or changes a volume's reservations. The response is [`Input::ReservationsServed`] or
     /// [`Input::SessionMoved`].
-    ServeReservations { from: Requester, request: ReservationRequest },
+    ServeReservations { from: ConnectedClient, request: ReservationRequest },
     /// A shard's response to its part of an [`Input::Fence`].
     Fenced {
         number: u64,

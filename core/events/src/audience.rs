@@ -57,7 +57,7 @@ const FOR_VIEWERS: &[&str] = &[
     "vm-migrated", "vm-migrates", "vm-not-returned", "vm-paused", "vm-rebalancing", "vm-reset", "vm-started",
     "vm-started-early", "vm-waited", "vm-wanted", "volume-copies-set", "volume-created", "volume-deleted",
     "volume-flattened", "volume-resized", "volume-resolved", "volume-salvaged", "volume-unreserved",
-    "vote-changed", "voter-replaced",
+    "volume-clients-set", "vote-changed", "voter-replaced",
 ];
 
 impl Audience {

@@ -195,6 +195,7 @@ pub enum VolumeAction {
     Salvaged { name: String },
     Unreserved { name: String },
     CopiesSet { name: String, copies: u8 },
+    ClientsSet { name: String, clients: alloc::vec::Vec<String> },
     Resolved { name: String, host: HostId },
     Flattening { name: String },
     ImageAdded { name: String, source: String },
@@ -234,6 +235,11 @@ impl VolumeAction {
                 format!("the reservation and all keys of volume {name} were removed"),
             )
             .about("volume", name),
+            Self::ClientsSet { name, clients } => {
+                let clients = if clients.is_empty() { "none".into() } else { clients.join(", ") };
+                info("volume-clients-set", format!("the clients of volume {name} are now: {clients}"))
+                    .about("volume", name)
+            }
             Self::CopiesSet { name, copies } => info(
                 "volume-copies-set",
                 format!("the number of copies of volume {name} was set to {copies}"),
@@ -397,8 +403,8 @@ pub enum AccessAction {
     ProviderRemoved { name: String },
     ProviderFailed { name: String, why: String },
     LoginWithoutRole { provider: String, user: String, subject: String, groups: usize },
-    ChapSet,
-    ChapRemoved,
+    ChapSet { user: String },
+    ChapRemoved { user: String },
     LoginLinkCreated { role: String },
     ConsoleOpened { role: String },
 }
@@ -458,8 +464,8 @@ impl AccessAction {
                     .about("subject_id", subject)
                     .about("groups", groups)
             }
-            Self::ChapSet => info("chap-set", "iSCSI logins require CHAP"),
-            Self::ChapRemoved => info("chap-set", "iSCSI logins no longer require CHAP"),
+            Self::ChapSet { user } => info("chap-set", format!("the secret of CHAP account {user} was set")),
+            Self::ChapRemoved { user } => info("chap-set", format!("CHAP account {user} was removed")),
             Self::LoginLinkCreated { role } => {
                 info("login-link-created", format!("a console login link was created with the role {role}"))
             }

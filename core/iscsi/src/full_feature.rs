@@ -13,7 +13,9 @@ use crate::{
 use alloc::{string::String, sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_scsi::{Attentions, LogicalUnit, Reservations, Response, Sense, SenseCode};
-use holdfast_types::{CloseReason, Export, Exports, ReservationChange, SessionOutput, Time, VolumeId};
+use holdfast_types::{
+    ClientOrigin, CloseReason, Export, Exports, ReservationChange, SessionOutput, Time, VolumeId,
+};
 
 const _: () = assert!(DIGEST_BYTES == 4, "digests fill whole words");
 
@@ -60,6 +62,9 @@ pub(crate) struct FullFeature {
     /// The longest data segment that the initiator may send.
     pub(crate) max_receive_bytes: u32,
     pub(crate) target: Option<Target>,
+    /// The initiator's origin and its CHAP account, which decide the targets that it may list.
+    pub(crate) origin: ClientOrigin,
+    pub(crate) chap_user: Option<String>,
     pub(crate) tasks: Tasks,
     /// Task management requests and logouts that have not been answered yet.
     pub(crate) pending_management: Vec<PendingManagement>,
@@ -89,6 +94,8 @@ impl FullFeature {
             sequence: established.sequence,
             max_receive_bytes: established.max_receive_bytes,
             target,
+            origin: established.origin,
+            chap_user: established.login.chap_user,
             tasks: Tasks::default(),
             pending_management: Vec::new(),
             closing: None,

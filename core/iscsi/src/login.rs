@@ -8,10 +8,13 @@
 //! A refused login gets a response with an error status, and then the connection closes. Login never accesses
 //! the volume. [`MAX_TEXT_BYTES`] and [`MAX_REQUESTS`] bound its memory use.
 //!
+//! The target is looked up only after the authentication, and a volume that is not open to the initiator counts as missing.
+//! A login therefore reveals no name of another volume.
+//!
 //! Source: RFC 7143 6, 11.12, 11.13.
 
 use crate::{
-    PORTAL_GROUP,
+    PORTAL_GROUP, SessionConfig,
     chap::{Challenge, MD5_ALGORITHM},
     find_target,
     params::{KeyResponse, LOGIN_RECEIVE_BYTES, MAX_RECEIVE_BYTES, Params, SessionKind, pairs, push_pair},
@@ -24,7 +27,7 @@ use alloc::{
     string::{String, ToString},
     vec::Vec,
 };
-use holdfast_types::{CloseReason, ExportQuery, Exports, SessionLogin, VolumeId};
+use holdfast_types::{ClientOrigin, CloseReason, ExportQuery, Exports, ConnectedClient, SessionLogin, VolumeId};
 
 /// Maximum total text length of a request that spans several PDUs.
 const MAX_TEXT_BYTES: usize = 64 << 10;
@@ -49,14 +52,21 @@ pub(crate) enum Refusal {
     SessionDoesNotExist = 0x020a,
     InvalidDuringLogin = 0x020b,
     ServiceUnavailable = 0x0301,
+    /// The target exists, but the initiator hears `NotFound`.
+    NotAClient,
 }
 
 impl Refusal {
+    fn status(self) -> u16 {
+        if self == Refusal::NotAClient { Refusal::NotFound as u16 } else { self as u16 }
+    }
+
     fn close_reason(self) -> CloseReason {
         match self {
             Refusal::AuthenticationFailed => CloseReason::AuthenticationFailed,
             Refusal::AuthorizationFailure => CloseReason::NoSecret,
             Refusal::NotFound => CloseReason::NoSuchTarget,
+            Refusal::NotAClient => CloseReason::NotAClient,
             Refusal::ServiceUnavailable => CloseReason::NotReady,
             Refusal::InitiatorError => CloseReason::Protocol("login request is not valid"),
             Refusal::UnsupportedVersion => CloseReason::Protocol("iSCSI version is not supported"),
@@ -77,7 +87,8 @@ enum Auth {
     /// AuthMethod=CHAP was chosen.
     Chosen,
     Challenged(Challenge),
-    Proven,
+    /// The initiator has proven the secret of this account.
+    Proven(String),
 }
 
 /// The initiator's identity and requested session, from the first login request.
@@ -86,7 +97,8 @@ struct InitialRequest {
     initiator: String,
     isid: [u8; 6],
     kind: SessionKind,
-    target: Option<(String, VolumeId)>,
+    /// The name of the target. `None` for a discovery session.
+    target_name: Option<String>,
 }
 
 /// The result of a successful login.
@@ -99,6 +111,7 @@ pub(crate) struct Established {
     pub(crate) max_receive_bytes: u32,
     pub(crate) target: Option<(String, VolumeId)>,
     pub(crate) login: SessionLogin,
+    pub(crate) origin: ClientOrigin,
 }
 
 /// The outcome of a login request.
@@ -115,12 +128,13 @@ pub(crate) enum Progress {
 /// A login in progress.
 #[derive(Debug)]
 pub(crate) struct Login {
-    needs_chap: bool,
-    entropy: [u8; 32],
+    config: SessionConfig,
     tsih: u16,
     requests: u32,
     text: Vec<u8>,
     initial_request: Option<InitialRequest>,
+    /// The target's canonical name and its volume, once the initiator is authenticated.
+    target: Option<(String, VolumeId)>,
     sequence: Option<Sequence>,
     stage: u8,
     auth: Auth,
@@ -131,14 +145,14 @@ pub(crate) struct Login {
 
 impl Login {
     /// Starts a login. `tsih` becomes the session handle if the login succeeds.
-    pub(crate) fn new(entropy: [u8; 32], tsih: u16, needs_chap: bool) -> Self {
+    pub(crate) fn new(config: SessionConfig, tsih: u16) -> Self {
         Self {
-            needs_chap,
-            entropy,
+            config,
             tsih,
             requests: 0,
             text: Vec::new(),
             initial_request: None,
+            target: None,
             sequence: None,
             stage: SECURITY,
             auth: Auth::Open,
@@ -158,7 +172,7 @@ impl Login {
         match result {
             Err(refusal) => {
                 header.0[1] = 0;
-                header.set(36, &(refusal as u16).to_be_bytes());
+                header.set(36, &refusal.status().to_be_bytes());
                 (header, Vec::new(), Progress::Refused(refusal.close_reason()))
             }
             Ok(Decision { text, transit: None }) => {
@@ -177,18 +191,57 @@ impl Login {
         }
     }
 
-    /// Checks whether the first login request must wait for an up-to-date cluster map. Returns the reason if
-    /// so: the request names an unknown volume, or opens a discovery session to list the volumes.
+    /// Checks whether a login request must wait for an up-to-date cluster map, and returns the reason. The map may lack a
+    /// volume, a client of it, or a CHAP account that was added a moment ago.
     pub(crate) fn needed_lookup(&self, pdu: &Pdu, exports: &Exports) -> Option<ExportQuery> {
-        let is_refused_anyway = exports.not_joined || (self.needs_chap && exports.chap.is_none());
-        if is_refused_anyway || self.initial_request.is_some() || pdu.header.flags() & CONTINUE != 0 {
+        let is_refused_anyway = exports.not_joined || (self.config.needs_chap && exports.chap.is_empty());
+        if is_refused_anyway || pdu.header.flags() & CONTINUE != 0 {
             return None;
         }
-        match parse_initial_request(pdu, &pairs(&[&self.text[..], &pdu.text()].concat())?, exports) {
-            Err(Refusal::NotFound) => Some(ExportQuery::Volume),
-            Ok(leading) if leading.kind == SessionKind::Discovery => Some(ExportQuery::List),
-            _ => None,
+
+        let pairs = pairs(&[&self.text[..], &pdu.text()].concat())?;
+        let initial = self.initial_request.clone().or_else(|| parse_initial_request(pdu, &pairs).ok())?;
+        let is_first = self.initial_request.is_none();
+        if is_first && initial.kind == SessionKind::Discovery {
+            return Some(ExportQuery::List);
         }
+
+        // Wait for the volume only in the request that completes the authentication.
+        let chap_user = if value_of(&pairs, "CHAP_R").is_some() {
+            let Some(user) = self.proven_user(&pairs, exports) else { return Some(ExportQuery::List) };
+            Some(user)
+        } else if is_first && exports.chap.is_empty() {
+            None
+        } else {
+            return None;
+        };
+        let target = self.open_target(&initial.target_name?, chap_user, exports);
+        target.is_err().then_some(ExportQuery::Volume)
+    }
+
+    /// Returns the account whose secret the request proves.
+    fn proven_user<'a>(&self, pairs: &[(String, String)], exports: &'a Exports) -> Option<&'a str> {
+        let Auth::Challenged(challenge) = &self.auth else { return None };
+        let name = value_of(pairs, "CHAP_N")?;
+        let answer = value_of(pairs, "CHAP_R")?;
+        let account = exports.chap.iter().find(|account| challenge.verify(name, answer, account))?;
+        Some(&account.user)
+    }
+
+    fn chap_user(&self) -> Option<&str> {
+        if let Auth::Proven(user) = &self.auth { Some(user) } else { None }
+    }
+
+    /// Returns the canonical name and the volume of a target that the initiator may open.
+    fn open_target(
+        &self,
+        name: &str,
+        chap_user: Option<&str>,
+        exports: &Exports,
+    ) -> Result<(String, VolumeId), Refusal> {
+        let (name, volume) = find_target(name, exports).ok_or(Refusal::NotFound)?;
+        let connected = ConnectedClient { origin: &self.config.origin, chap_user };
+        if exports.is_open_to(connected, volume) { Ok((name, volume)) } else { Err(Refusal::NotAClient) }
     }
 
     fn response(&self, pdu: &Pdu) -> Header {
@@ -220,7 +273,7 @@ impl Login {
         if exports.not_joined {
             return Err(Refusal::ServiceUnavailable);
         }
-        if self.needs_chap && exports.chap.is_none() {
+        if self.config.needs_chap && exports.chap.is_empty() {
             return Err(Refusal::AuthorizationFailure);
         }
 
@@ -239,7 +292,7 @@ impl Login {
             // Adopt the stage of the first request. A login may begin with either the security or the
             // operational stage.
             self.stage = stage;
-            let initial = parse_initial_request(pdu, &pairs, exports)?;
+            let initial = parse_initial_request(pdu, &pairs)?;
             if initial.kind == SessionKind::Normal {
                 //= RFC 7143 13.9
                 push_pair(&mut text, "TargetPortalGroupTag", &format!("{PORTAL_GROUP}"));
@@ -255,6 +308,12 @@ impl Login {
             OPERATIONAL if self.authenticated(exports) => self.operational(&pairs, &mut text)?,
             OPERATIONAL => return Err(Refusal::AuthenticationFailed),
             _ => return Err(Refusal::InitiatorError),
+        }
+
+        // Each request checks the target again, because its clients may change during the login.
+        let target_name = self.initial_request.as_ref().and_then(|initial| initial.target_name.as_deref());
+        if let Some(name) = target_name.filter(|_| self.authenticated(exports)) {
+            self.target = Some(self.open_target(name, self.chap_user(), exports)?);
         }
 
         if text.len() > LOGIN_RECEIVE_BYTES as usize {
@@ -276,8 +335,8 @@ impl Login {
 
     fn authenticated(&self, exports: &Exports) -> bool {
         match self.auth {
-            Auth::Proven => true,
-            Auth::Open | Auth::NotNeeded => exports.chap.is_none(),
+            Auth::Proven(_) => true,
+            Auth::Open | Auth::NotNeeded => exports.chap.is_empty(),
             Auth::Chosen | Auth::Challenged(_) => false,
         }
     }
@@ -292,7 +351,7 @@ impl Login {
         exports: &Exports,
         text: &mut Vec<u8>,
     ) -> Result<(), Refusal> {
-        let get = |key: &str| pairs.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
+        let get = |key: &str| value_of(pairs, key);
 
         //= RFC 7143 12.1.3
         // Refuse mutual CHAP, which the initiator requests by sending `CHAP_I` or `CHAP_C`. This target has
@@ -302,36 +361,28 @@ impl Login {
         }
 
         if let Some(offer) = get("AuthMethod") {
-            let ours = if exports.chap.is_some() { "CHAP" } else { "None" };
+            let ours = if exports.chap.is_empty() { "None" } else { "CHAP" };
             if !matches!(self.auth, Auth::Open) || !offer.split(',').any(|method| method == ours) {
                 return Err(Refusal::AuthenticationFailed);
             }
             push_pair(text, "AuthMethod", ours);
-            self.auth = if exports.chap.is_some() { Auth::Chosen } else { Auth::NotNeeded };
+            self.auth = if exports.chap.is_empty() { Auth::NotNeeded } else { Auth::Chosen };
         }
 
         if let Some(algorithms) = get("CHAP_A") {
             if !matches!(self.auth, Auth::Chosen) || !algorithms.split(',').any(|a| a == MD5_ALGORITHM) {
                 return Err(Refusal::AuthenticationFailed);
             }
-            let challenge = Challenge::new(&self.entropy);
+            let challenge = Challenge::new(&self.config.entropy);
             push_pair(text, "CHAP_A", MD5_ALGORITHM);
             push_pair(text, "CHAP_I", &challenge.id());
             push_pair(text, "CHAP_C", &challenge.text());
             self.auth = Auth::Challenged(challenge);
         }
 
-        if let Some(answer) = get("CHAP_R") {
-            let proven = match (&self.auth, &exports.chap, get("CHAP_N")) {
-                (Auth::Challenged(challenge), Some(secret), Some(name)) => {
-                    challenge.verify(name, answer, secret)
-                }
-                _ => false,
-            };
-            if !proven {
-                return Err(Refusal::AuthenticationFailed);
-            }
-            self.auth = Auth::Proven;
+        if get("CHAP_R").is_some() {
+            let user = self.proven_user(pairs, exports).ok_or(Refusal::AuthenticationFailed)?;
+            self.auth = Auth::Proven(user.into());
         }
 
         // Pass all remaining keys on to the general negotiation.
@@ -387,8 +438,9 @@ impl Login {
         let login = SessionLogin {
             nexus: format!("{},i,0x{isid}", leading.initiator),
             initiator: leading.initiator,
-            volume: leading.target.as_ref().map(|(_, volume)| *volume),
+            volume: self.target.as_ref().map(|(_, volume)| *volume),
             process: None,
+            chap_user: self.chap_user().map(String::from),
         };
         let mut params = self.params.clone();
         params.finalise();
@@ -397,8 +449,9 @@ impl Login {
             kind: leading.kind,
             sequence,
             max_receive_bytes: if self.declared { MAX_RECEIVE_BYTES } else { LOGIN_RECEIVE_BYTES },
-            target: leading.target,
+            target: self.target.take(),
             login,
+            origin: self.config.origin.clone(),
         })
     }
 }
@@ -409,6 +462,10 @@ struct Decision {
     transit: Option<u8>,
 }
 
+fn value_of<'a>(pairs: &'a [(String, String)], key: &str) -> Option<&'a str> {
+    pairs.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
+}
+
 /// Returns true for the keys that name the initiator, the target and the session type. They are valid in any
 /// login stage, because a login may skip the security stage.
 fn is_identity_key(key: &str) -> bool {
@@ -417,12 +474,8 @@ fn is_identity_key(key: &str) -> bool {
 
 //= RFC 7143 6.3, 13.4, 13.5, 13.21
 /// Parses and validates the first login request.
-fn parse_initial_request(
-    pdu: &Pdu,
-    pairs: &[(String, String)],
-    exports: &Exports,
-) -> Result<InitialRequest, Refusal> {
-    let get = |key: &str| pairs.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
+fn parse_initial_request(pdu: &Pdu, pairs: &[(String, String)]) -> Result<InitialRequest, Refusal> {
+    let get = |key: &str| value_of(pairs, key);
 
     // Refuse a non-zero session handle (TSIH), which refers to an existing session. Adding or resuming a
     // connection is not supported.
@@ -442,16 +495,13 @@ fn parse_initial_request(
         Some("Discovery") => SessionKind::Discovery,
         Some(_) => return Err(Refusal::SessionTypeNotSupported),
     };
-    let target = match kind {
+    let target_name = match kind {
         SessionKind::Discovery => None,
-        SessionKind::Normal => {
-            let name = get("TargetName").ok_or(Refusal::MissingParameter)?;
-            Some(find_target(name, exports).ok_or(Refusal::NotFound)?)
-        }
+        SessionKind::Normal => Some(get("TargetName").ok_or(Refusal::MissingParameter)?.to_string()),
     };
 
     // The ISID is the initiator's part of the session identifier.
     let mut isid = [0; 6];
     isid.copy_from_slice(&pdu.header.0[8..14]);
-    Ok(InitialRequest { initiator: initiator.to_string(), isid, kind, target })
+    Ok(InitialRequest { initiator: initiator.to_string(), isid, kind, target_name })
 }

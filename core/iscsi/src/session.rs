@@ -19,7 +19,7 @@ use bytes::Bytes;
 use core::fmt;
 use holdfast_scsi::Reservations;
 use holdfast_types::{
-    BlockResult, CloseReason, Duration, ExportQuery, Exports, SessionId, SessionOutput, Time,
+    BlockResult, ClientOrigin, CloseReason, Duration, ExportQuery, Exports, SessionId, SessionOutput, Time,
 };
 
 /// Timeout for the whole login phase.
@@ -42,6 +42,7 @@ pub struct SessionConfig {
     pub portal: String,
     /// True if login requires CHAP, because other hosts can reach the portal.
     pub needs_chap: bool,
+    pub origin: ClientOrigin,
     /// Random bytes, fresh for every session: the source of CHAP challenges.
     pub entropy: [u8; 32],
 }
@@ -79,7 +80,7 @@ impl Session {
         // Derive the session handle (TSIH) from `id`. It must not be zero (RFC 7143 11.13.4). Handles repeat
         // after 65535 sessions, which is harmless because they are never used for lookups.
         let tsih = (id.0 % u64::from(u16::MAX)) as u16 + 1;
-        let login = Box::new(Login::new(config.entropy, tsih, config.needs_chap));
+        let login = Box::new(Login::new(config.clone(), tsih));
         Session {
             config,
             framer: Framer::default(),

@@ -11,7 +11,7 @@ use crate::{
 };
 use alloc::{format, string::String, vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::{Exports, SessionOutput};
+use holdfast_types::{Exports, ConnectedClient, SessionOutput};
 
 /// Maximum total text length of a request that spans several PDUs.
 const MAX_TEXT_BYTES: usize = 64 << 10;
@@ -81,7 +81,8 @@ impl FullFeature {
     fn send_targets(&self, which: &str, portal: &str, exports: &Exports, answer: &mut Vec<u8>) {
         let own = self.target.as_ref().map(|target| target.name.as_str());
         let all = which == "All" && self.kind == SessionKind::Discovery;
-        for volume in exports.volumes.keys() {
+        let connected = ConnectedClient { origin: &self.origin, chap_user: self.chap_user.as_deref() };
+        for volume in exports.open_to(connected).volumes.keys() {
             let name = format!("{IQN_PREFIX}{volume}");
             let wanted =
                 all || which.eq_ignore_ascii_case(&name) || (which.is_empty() && own == Some(name.as_str()));

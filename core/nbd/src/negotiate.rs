@@ -14,6 +14,8 @@ use holdfast_types::{
 /// Maximum number of `NBD_OPT_LIST` requests per connection. The limit bounds the output, because each
 /// request takes only a few bytes but causes one reply per volume.
 pub(crate) const MAX_LISTS: usize = 16;
+/// The same text serves both causes, so that a client cannot probe for the names of other volumes.
+const UNKNOWN_EXPORT: &str = "no such volume, or it is not open to this client; see `holdfast volume show`";
 
 /// The options negotiated so far.
 #[derive(Debug, Default)]
@@ -218,7 +220,7 @@ impl Negotiation {
             return Step::Stay;
         };
         let Some(found) = find(exports, &name, self.for_vms) else {
-            out.push(option_reply(number, answer::ERR_UNKNOWN, &[]));
+            out.push(option_reply(number, answer::ERR_UNKNOWN, UNKNOWN_EXPORT.as_bytes()));
             return Step::Stay;
         };
 

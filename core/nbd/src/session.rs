@@ -277,7 +277,7 @@ impl Session {
                 let nexus = String::new();
                 let volume = Some(agreed.volume);
                 let process = agreed.process;
-                let login = SessionLogin { initiator, nexus, volume, process };
+                let login = SessionLogin { initiator, nexus, volume, process, chap_user: None };
                 out.push(SessionOutput::LoggedIn(login));
                 self.phase = Phase::Commands(Transmission::new(agreed));
             }

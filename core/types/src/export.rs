@@ -1,7 +1,8 @@
-//! The exports of a gateway: all volumes of the cluster by name, and the iSCSI login credentials.
+//! The exports of a gateway: all volumes of the cluster by name, their clients, and the iSCSI login credentials.
 
-use crate::{Growing, Lineage, Snapshot, SnapshotId, VolumeId};
-use alloc::{collections::BTreeMap, string::String};
+use crate::{ClientOrigin, Growing, Lineage, ConnectedClient, Snapshot, SnapshotId, VolumeClient, VolumeId};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{string::String, vec::Vec};
 use core::fmt;
 
 /// A volume or a snapshot as initiators see it.
@@ -48,8 +49,12 @@ pub struct Exports {
     pub volumes: BTreeMap<String, Export>,
     /// The snapshots of the volumes. They can be opened by name, but are not listed.
     pub lineages: BTreeMap<VolumeId, Growing<Lineage>>,
-    /// If set, iSCSI logins must pass CHAP with this secret.
-    pub chap: Option<ChapSecret>,
+    /// The clients of each volume that has any.
+    pub clients: BTreeMap<VolumeId, Vec<VolumeClient>>,
+    /// The volumes that every admitted client may open, because the cluster's format has no lists of clients yet.
+    pub unrestricted: BTreeSet<VolumeId>,
+    /// The CHAP accounts. If there are any, every iSCSI login must prove the secret of one.
+    pub chap: Vec<ChapSecret>,
     /// True if the host has never been admitted to its cluster. The volume list is then empty, whether or not
     /// volumes exist.
     pub not_joined: bool,
@@ -71,6 +76,27 @@ pub const NOT_JOINED: &str =
     "this host has not joined its cluster yet; check `holdfast status` on another host";
 
 impl Exports {
+    /// Returns true if the client may open the volume. A snapshot is open to the clients of its volume.
+    pub fn is_open_to(&self, connected: ConnectedClient<'_>, id: VolumeId) -> bool {
+        let volume = SnapshotId::from_export_id(id).map_or(id, |snapshot| snapshot.volume);
+        let mut clients = self.clients.get(&volume).into_iter().flatten();
+        *connected.origin == ClientOrigin::Privileged
+            || self.unrestricted.contains(&volume)
+            || clients.any(|client| client.matches(connected))
+    }
+
+    /// Returns only the volumes that the client may open, with their snapshots.
+    pub fn open_to(&self, connected: ConnectedClient<'_>) -> Exports {
+        let mut open = Exports { not_joined: self.not_joined, ..Exports::default() };
+        for (name, export) in &self.volumes {
+            if self.is_open_to(connected, export.volume) {
+                open.volumes.insert(name.clone(), *export);
+                open.lineages.extend(self.lineages.get(&export.volume).map(|it| (export.volume, it.clone())));
+            }
+        }
+        open
+    }
+
     pub fn by_id(&self, id: VolumeId) -> Option<Export> {
         let volume = |id| self.volumes.values().find(|export| export.volume == id);
         let Some(snapshot) = SnapshotId::from_export_id(id) else { return volume(id).copied() };

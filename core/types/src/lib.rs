@@ -7,6 +7,7 @@
 extern crate alloc;
 
 pub mod block;
+mod client;
 mod deque_map;
 pub mod export;
 mod generation;
@@ -28,6 +29,7 @@ pub mod unit;
 pub mod version;
 
 pub use block::{BlockError, BlockReply, BlockRequest, BlockResult, StatusRange};
+pub use client::{BadClient, ClientOrigin, ConnectedClient, VolumeClient};
 pub use deque_map::{DequeMap, DequeSet};
 pub use export::{ChapSecret, Export, ExportQuery, Exports, NOT_JOINED};
 pub use generation::Generation;

@@ -51,6 +51,8 @@ pub struct SessionLogin {
     pub volume: Option<VolumeId>,
     /// The VM process that the client specified in the export name. NBD only.
     pub process: Option<ProcessId>,
+    /// The CHAP account whose secret the initiator has proven. iSCSI only.
+    pub chap_user: Option<String>,
 }
 
 /// The reason why a session ends.
@@ -74,6 +76,8 @@ pub enum CloseReason {
     PeerClosed,
     /// An initiator of the volume sent TARGET COLD RESET.
     ColdReset,
+    /// The peer is not among the volume's clients, or is no longer among them.
+    NotAClient,
 }
 
 impl fmt::Display for CloseReason {
@@ -88,6 +92,7 @@ impl fmt::Display for CloseReason {
             CloseReason::Timeout => f.write_str("login timed out"),
             CloseReason::VolumeGone => f.write_str("the volume was deleted"),
             CloseReason::ColdReset => f.write_str("an initiator reset the target"),
+            CloseReason::NotAClient => f.write_str("the volume is not open to this client"),
             CloseReason::PeerClosed => f.write_str("the peer closed the connection"),
         }
     }

@@ -124,6 +124,7 @@ pub const VOLUME: Kind = Kind {
         ID, CLUSTER, NAME,
         field("size", Size, Required, "The size.").grows(),
         POOL, COPIES,
+        field("clients", Set, Kept, "The clients that may open it: `chap:USER`, `nbd:ADDRESS` or `local:ACCOUNT`."),
         field("iqn", Text, Output, "The iSCSI name."),
     ],
 };

@@ -200,6 +200,8 @@ pub async fn create(session: &Session<'_>, kind: &Kind, planned: &Value) -> Resu
     let mut body = plan::request(kind.fields, planned);
     match kind.special {
         Special::Vm => vm::adapt_creation(planned, &mut body),
+        // `finish_creation` sets the clients.
+        Special::Volume => _ = body.remove("clients"),
         Special::Network => body.retain(|_, value| *value != 0 && *value != ""),
         Special::Grant => {
             let provider = body.remove("login_provider");
@@ -293,6 +295,9 @@ async fn change_volume(
     current: &Value,
     body: Map<String, Value>,
 ) -> Result<()> {
+    if let Some(clients) = body.get("clients") {
+        session.change(Method::PATCH, &format!("{path}/clients"), json!({ "clients": clients })).await?;
+    }
     if let Some(size) = body.get("size") {
         resize(session, path, size).await?;
     }

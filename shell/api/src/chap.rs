@@ -1,11 +1,11 @@
-//! The CHAP account that iSCSI initiators log in with.
+//! The CHAP accounts that iSCSI initiators log in with.
 
 use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A request to require CHAP for iSCSI logins. The API never returns the secret.
+/// A request to add a CHAP account, or to replace its secret. The API never returns the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetChap {
@@ -13,7 +13,7 @@ pub struct SetChap {
     pub user: String,
     /// CHAP secret: 12 to 255 printable characters.
     pub secret: String,
-    /// Ends all iSCSI sessions, so that every initiator must log in with this secret.
+    /// Ends all iSCSI sessions, so that every initiator must log in again.
     #[serde(default)]
     pub disconnect: bool,
 }
@@ -24,18 +24,43 @@ impl std::fmt::Debug for SetChap {
     }
 }
 
-/// The CHAP account, without its secret.
+/// The CHAP accounts, without their secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChapStatus {
-    /// User name that initiators log in with; null if CHAP is off.
+    /// User name of the first account; null if CHAP is off.
+    pub user: Option<String>,
+    /// All accounts, sorted by their user names.
+    #[serde(default)]
+    pub accounts: Vec<ChapAccount>,
+}
+
+/// An account with which iSCSI initiators log in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChapAccount {
+    /// User name that initiators log in with.
+    pub user: String,
+    /// The names of the volumes that the account may open.
+    pub volumes: Vec<String>,
+}
+
+/// Options for removing CHAP accounts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveChap {
+    /// User name of the account. Defaults to all accounts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
 }
 
 pub const CHAP: Endpoint<(), Empty, Empty, ChapStatus> =
-    Endpoint::get("/v1/chap", "Get the user name for iSCSI logins").require_role(Role::Admin);
+    Endpoint::get("/v1/chap", "List the accounts for iSCSI logins, with their volumes")
+        .require_role(Role::Admin);
 pub const SET_CHAP: Endpoint<(), Empty, SetChap, Empty> =
-    Endpoint::put("/v1/chap", Role::Admin, "Require CHAP for all iSCSI logins")
-        .dangerous(&[Danger::disruptive("Initiators without this secret can no longer log in.")]);
-pub const CLEAR_CHAP: Endpoint<(), Empty, Empty, Empty> =
-    Endpoint::delete("/v1/chap", Role::Admin, "Stop requiring CHAP for iSCSI logins")
-        .dangerous(&[Danger::disruptive("Initiators will need no secret to log in.")]);
+    Endpoint::put("/v1/chap", Role::Admin, "Add an account for iSCSI logins, or replace its secret")
+        .dangerous(&[Danger::disruptive(
+            "Initiators without a secret, or with this account's earlier one, can no longer log in.",
+        )]);
+pub const CLEAR_CHAP: Endpoint<(), RemoveChap, Empty, Empty> =
+    Endpoint::delete("/v1/chap", Role::Admin, "Remove one account for iSCSI logins, or all").dangerous(&[
+        Danger::disruptive("The initiators of each removed account lose their volumes at once."),
+    ]);

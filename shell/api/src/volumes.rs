@@ -45,6 +45,9 @@ pub struct Volume {
     pub lost_segments: u32,
     /// The state of an unfinished rollback or restore in place. Null if there is none.
     pub rollback: Option<RollbackState>,
+    /// The clients that may open the volume and its snapshots, besides root on a host. See `ChangeClients`.
+    #[serde(default)]
+    pub clients: Vec<String>,
 }
 
 /// The state of a rollback or a restore in place. After an interruption, the volume is read-only until it is repeated.
@@ -200,6 +203,19 @@ pub struct ChangedCopies {
     pub volumes: Vec<String>,
 }
 
+/// A request to change the clients that may open a volume and its snapshots. A client is `chap:USER` for iSCSI,
+/// `nbd:ADDRESS` or `nbd:NETWORK/PREFIX` for NBD from another host, or `local:ACCOUNT` for an account in `local_users`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ChangeClients {
+    /// Replaces all clients.
+    pub clients: Option<Vec<String>>,
+    /// Clients to add.
+    pub add_clients: Vec<String>,
+    /// Clients to remove. Their sessions end at once.
+    pub remove_clients: Vec<String>,
+}
+
 /// A request to choose between copies that differ.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -308,6 +324,10 @@ pub const SET_VOLUME_COPIES: Endpoint<String, Empty, SetCopies, ChangedCopies> =
         .dangerous(&[
             Danger::irreversible("The surplus copies of volume {volume} are deleted.").when("lower")
         ]);
+pub const CHANGE_CLIENTS: Endpoint<String, Empty, ChangeClients, Volume> =
+    Endpoint::patch("/v1/volumes/{volume}/clients", Role::Admin, "Change the clients that may open a volume")
+        .dry_run()
+        .harmless();
 pub(crate) const FEWER_VM_COPIES: Danger =
     Danger::irreversible("The surplus copies of the disks of {vm} are deleted.").when("lower");
 pub const SET_VM_COPIES: Endpoint<String, Empty, SetCopies, ChangedCopies> = Endpoint::put(

@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use holdfast_engine::route::sessions::SessionTransfer;
 use holdfast_engine::{ClientKind, ConnectionInfo, FrontEndKind, Input};
 use holdfast_net::{LocalUsers, RefusalReason, Refusals};
-use holdfast_types::{CloseReason, ConnectionId, ProcessId};
+use holdfast_types::{ClientOrigin, CloseReason, ConnectionId, ProcessId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
@@ -170,6 +170,7 @@ impl InitiatorSockets {
         let refusal = match reason {
             CloseReason::AuthenticationFailed => Some(RefusalReason::ChapFailed),
             CloseReason::NoSecret => Some(RefusalReason::ChapNotSet),
+            CloseReason::NotAClient => Some(RefusalReason::NotAClient),
             _ => None,
         };
         if let (Some(refusal), Ok((from, _))) = (refusal, open.stream.addresses()) {
@@ -401,16 +402,16 @@ async fn accept(
         };
 
         let Ok((from, portal)) = stream.addresses() else { continue };
-        let stream = match stream {
+        let (stream, origin) = match stream {
             Stream::Tcp(stream) => match shared.local_users.check(&stream) {
-                Ok(()) => Stream::Tcp(stream),
+                Ok(origin) => (Stream::Tcp(stream), origin),
                 Err(refusal) => {
                     shared.refusals.count(refusal.reason(), from);
                     refused.answer(kind, stream, refusal.explain("local_users"));
                     continue;
                 }
             },
-            unix @ Stream::Unix(_) => unix,
+            unix @ Stream::Unix(_) => (unix, ClientOrigin::Privileged),
         };
 
         let Some(permit) = shared.quota.admit(client) else {
@@ -426,7 +427,7 @@ async fn accept(
 
         let mut entropy = [0; 32];
         holdfast_net::pin::random(&mut entropy);
-        let opening = ConnectionInfo { kind, client, portal: portal.to_string(), entropy };
+        let opening = ConnectionInfo { kind, client, origin, portal: portal.to_string(), entropy };
         shared.inbox.put(Input::SessionOpened { connection: permit.id(), opening });
         shared.add(stream, permit);
     }

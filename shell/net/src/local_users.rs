@@ -5,7 +5,8 @@
 
 use crate::RefusalReason;
 use crate::netlink::{self, Socket};
-use std::collections::BTreeSet;
+use holdfast_types::ClientOrigin;
+use std::collections::BTreeMap;
 use std::io;
 use std::process::Command;
 use thiserror::Error;
@@ -15,9 +16,9 @@ const ROOT: u32 = 0;
 /// Time limit for resolving a name. A directory server may be a VM that waits for this daemon.
 const LOOKUP_SECONDS: &str = "5";
 
-/// The admitted accounts. Root and this process's user are always among them.
+/// The admitted accounts by their user IDs. Root and this process's user are always among them.
 #[derive(Clone, Debug)]
-pub struct LocalUsers(BTreeSet<u32>);
+pub struct LocalUsers(BTreeMap<u32, ClientOrigin>);
 
 /// The reason why a client on this host is not admitted.
 #[derive(Debug, Error)]
@@ -54,32 +55,35 @@ impl LocalUsers {
     /// Admits `accounts`, which are names or user IDs. An unknown name is logged and skipped, so that a deleted
     /// account does not stop the storage. This may block.
     pub fn resolve(accounts: &[String]) -> Self {
-        let mut users = BTreeSet::from([ROOT, rustix::process::geteuid().as_raw()]);
+        let mut names = BTreeMap::<u32, Vec<String>>::new();
         for account in accounts {
             match user_id(account) {
-                Some(uid) => _ = users.insert(uid),
+                Some(uid) => names.entry(uid).or_default().push(account.clone()),
                 None => {
                     tracing::warn!(account, "cannot find an account that [listen] names; it is not admitted")
                 }
             }
         }
-        Self(users)
+
+        let listed = names.into_iter().map(|(uid, names)| (uid, ClientOrigin::Account(names)));
+        let privileged =
+            [ROOT, rustix::process::geteuid().as_raw()].map(|uid| (uid, ClientOrigin::Privileged));
+        Self(listed.chain(privileged).collect())
     }
 
-    /// Checks the client of an accepted connection.
-    pub fn check(&self, stream: &TcpStream) -> Result<(), NotAdmitted> {
+    /// Checks the client of an accepted connection, and returns its origin.
+    pub fn check(&self, stream: &TcpStream) -> Result<ClientOrigin, NotAdmitted> {
         let connected = || stream.peer_addr().map_err(|_| NotAdmitted::NoOwner);
         let client = connected()?;
         let server = stream.local_addr()?;
         if !client.ip().to_canonical().is_loopback() && !netlink::is_local(client)? {
-            return Ok(());
+            return Ok(ClientOrigin::Remote(client.ip()));
         }
         let socket = netlink::find_socket(client, server)?;
         // After a reset, the client's port may belong to another account, while its requests can still be read.
         connected()?;
         match socket {
-            Some(Socket::Established { uid }) if self.0.contains(&uid) => Ok(()),
-            Some(Socket::Established { uid }) => Err(NotAdmitted::Account(uid)),
+            Some(Socket::Established { uid }) => self.0.get(&uid).cloned().ok_or(NotAdmitted::Account(uid)),
             // A kernel without the module `tcp_diag` does not even find the server's end of the connection.
             None if netlink::find_socket(server, client)?.is_none() => {
                 Err(NotAdmitted::Lookup(io::ErrorKind::Unsupported.into()))

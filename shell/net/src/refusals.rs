@@ -54,6 +54,8 @@ pub enum RefusalReason {
     LocalUser,
     #[error("the kernel does not tell under which local account the initiator runs")]
     OwnerUnknown,
+    #[error("the initiator is not among the clients of the volume")]
+    NotAClient,
 }
 
 impl RefusalReason {
@@ -87,14 +89,17 @@ impl RefusalReason {
                  limit (LimitNOFILE in its unit, `ulimit -Hn` in a shell)"
             }
             RefusalReason::LocalUser => {
-                "if the account may read and write all volumes, add it to `[listen] local_users` in holdfast.toml"
+                "if the account should use volumes, add it to `[listen] local_users` in holdfast.toml, and to their clients"
+            }
+            RefusalReason::NotAClient => {
+                "if it should get the volume, run `holdfast volume set NAME --add-clients`"
             }
             RefusalReason::OwnerUnknown => "load the kernel's module with `modprobe tcp_diag`",
             RefusalReason::NotHoldfast | RefusalReason::TooSlow | RefusalReason::Closed => "",
         }
     }
 
-    pub const ALL: [RefusalReason; 15] = [
+    pub const ALL: [RefusalReason; 16] = [
         RefusalReason::NotHoldfast,
         RefusalReason::NoCertificate,
         RefusalReason::OtherCluster,
@@ -110,6 +115,7 @@ impl RefusalReason {
         RefusalReason::TooMany,
         RefusalReason::LocalUser,
         RefusalReason::OwnerUnknown,
+        RefusalReason::NotAClient,
     ];
 
     /// Returns the label value for metrics.
@@ -130,6 +136,7 @@ impl RefusalReason {
             RefusalReason::TooMany => "too-many",
             RefusalReason::LocalUser => "local-user",
             RefusalReason::OwnerUnknown => "owner-unknown",
+            RefusalReason::NotAClient => "not-a-client",
         }
     }
 }

@@ -286,7 +286,7 @@ pub async fn serve_metrics(listener: TcpListener, router: Router, users: holdfas
         match listener.accept().await {
             Ok((stream, _)) => {
                 let (connections, router) = match users.check(&stream) {
-                    Ok(()) => (&mut admitted, router.clone()),
+                    Ok(_) => (&mut admitted, router.clone()),
                     Err(refusal) => {
                         let answer = (
                             StatusCode::FORBIDDEN,

@@ -34,7 +34,7 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
     ]),
     ("The simulated hosts have no bridges, no iSCSI initiators and no remote clients.", &[
         "POST /networks", "PATCH /networks/{network}", "DELETE /networks/{network}",
-        "PUT /chap", "DELETE /chap", "DELETE /volumes/{volume}/reservations",
+        "PUT /chap", "DELETE /chap", "PATCH /volumes/{volume}/clients", "DELETE /volumes/{volume}/reservations",
         "POST /uploads", "PUT /uploads/{upload}", "POST /uploads/{upload}/finish", "DELETE /uploads/{upload}",
     ]),
     ("They change nothing, or only a label.", &[

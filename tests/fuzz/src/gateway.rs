@@ -166,7 +166,7 @@ fn exports(settings: u8) -> Cow<'static, Exports> {
     }
     if settings & WITH_CHAP != 0 {
         let secret = if settings & OTHER_SECRET == 0 { CHAP_SECRET } else { "known to nobody" };
-        exports.to_mut().chap = Some(ChapSecret { user: CHAP_USER.into(), secret: secret.into() });
+        exports.to_mut().chap = vec![ChapSecret { user: CHAP_USER.into(), secret: secret.into() }];
     }
     exports
 }

@@ -129,7 +129,12 @@ impl Iscsi {
 impl Client for Iscsi {
     fn connect(settings: u8) -> Self {
         let needs_chap = settings & NEEDS_CHAP != 0;
-        let config = SessionConfig { portal: "192.0.2.1:3260".into(), needs_chap, entropy: ENTROPY };
+        let config = SessionConfig {
+            portal: "192.0.2.1:3260".into(),
+            needs_chap,
+            origin: holdfast_types::ClientOrigin::Privileged,
+            entropy: ENTROPY,
+        };
         Iscsi {
             session: Session::new(Time(0), SessionId(1), config),
             may_log_in: if settings & WITH_CHAP == 0 { !needs_chap } else { settings & OTHER_SECRET == 0 },

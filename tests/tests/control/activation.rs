@@ -76,6 +76,10 @@ fn listen_addresses_are_served_beside_the_sockets_of_the_packaged_unit() {
         let login = "user%0123456789abcdef@";
         std::fs::write(&secret, "0123456789abcdef").expect("the folder can be written");
         cluster.cli(1, &["chap", "set", "--user", "user", "--secret-file", &secret.to_string_lossy()]);
+        cluster.cli(
+            1,
+            &["volume", "set", VOLUME, "--clients", &format!("chap:user,nbd:{}", namespaces::address(2))],
+        );
         cluster.kill(1);
         let config = cluster.dir(1).join("holdfast.toml");
         let text = std::fs::read_to_string(&config).expect("the host has a configuration");

@@ -63,6 +63,7 @@ fn a_local_account_gets_volumes_and_metrics_only_if_it_is_listed() {
     assert_refused(&["qemu-img", "info", &nbd], "[listen] local_users");
 
     configure(&mut cluster, "local_users = ['no-such-account', 'nobody']\n");
+    cluster.cli(1, &["volume", "set", VOLUME, "--clients", "local:nobody"]);
     for url in [&nbd, &iscsi] {
         as_nobody(&["qemu-img", "info", url]).expect("the account is listed");
     }

@@ -2,6 +2,7 @@
 
 mod api;
 mod audit;
+mod clients;
 mod expel;
 mod local_accounts;
 mod objects;

@@ -32,7 +32,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("api-token", "set", "a secret that was handed out must not gain rights or time"),
     ("admin-token", ALL, "the cluster always has exactly one, and the API never returns it"),
     ("certificate", "create ls", "the cluster has at most one"),
-    ("chap", "create ls", "the cluster has at most one account"),
+    ("chap", "create ls", "`set` creates an account, and `show` lists all"),
     ("trust", "create ls set rm", "the keys can only be replaced together"),
     ("guard", ALL, "it is a tool, not an object"),
     ("diagnose", ALL, "it is a tool, not an object"),

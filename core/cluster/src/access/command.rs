@@ -72,6 +72,9 @@ impl AccessCommand {
             Self::DeleteApiToken { .. } | Self::DeleteAllApiTokens | Self::RemoveLoginProvider { .. } => {
                 Handling::once(Format::FIRST)
             }
+            Self::SetCreator { credential: crate::Credential::ChapAccount(_), .. } => {
+                Handling::idempotent(Format::V0_3)
+            }
             Self::DeleteJoinToken { .. } | Self::SetCreator { .. } => Handling::idempotent(Format::V0_2),
             Self::Issue { new, .. } => new.handling(),
             Self::Trust(command) => command.handling(),

@@ -28,9 +28,11 @@ pub enum Credential {
     Password(UserId),
     Grant(GrantId),
     LoginProvider(String),
+    /// The only CHAP account before format 56.
     Chap,
     /// The key of a host.
     Host(HostId),
+    ChapAccount(String),
 }
 
 /// The creator of a credential, and the time of the creation. An admin who adopts the credential takes this place.
@@ -169,7 +171,8 @@ impl NewCredential {
             Self::LoginProvider(new) | Self::ProviderSettings { new, .. } => {
                 Credential::LoginProvider(new.name.clone())
             }
-            Self::Chap { .. } => Credential::Chap,
+            Self::Chap { .. } if map.format < Format::V0_3 => Credential::Chap,
+            Self::Chap { chap, .. } => Credential::ChapAccount(chap.user.clone()),
             Self::Password { .. } | Self::Grant(_) => return None,
         })
     }
@@ -191,6 +194,7 @@ impl ClusterMap {
         all.extend(self.people.grants.keys().copied().map(Credential::Grant));
         all.extend(self.login_providers.keys().cloned().map(Credential::LoginProvider));
         all.extend(self.chap.as_ref().map(|_| Credential::Chap));
+        all.extend(self.chap_accounts.keys().cloned().map(Credential::ChapAccount));
         all.extend(self.hosts.keys().copied().map(Credential::Host).filter(|it| self.has_credential(it)));
         all.into_iter()
     }
@@ -226,6 +230,7 @@ impl ClusterMap {
             Credential::Grant(id) => self.people.grants.contains_key(id),
             Credential::LoginProvider(name) => self.login_providers.contains_key(name),
             Credential::Chap => self.chap.is_some(),
+            Credential::ChapAccount(user) => self.chap_accounts.contains_key(user),
             Credential::Host(id) => self.hosts.get(id).is_some_and(|host| !host.is_expelled),
         }
     }

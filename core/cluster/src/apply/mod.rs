@@ -61,6 +61,7 @@ fn apply_single<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Result<Single
         map.version += 1;
         if !is_frequent {
             crate::identity::assign(map);
+            crate::volumes::clients::close_taken(map);
         }
     }
     Ok(result)

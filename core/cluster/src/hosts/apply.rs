@@ -46,6 +46,9 @@ pub(crate) fn raise_format(map: &mut ClusterMap, to: Format) -> (SingleResult, C
             vm.expiring_restart = vm.restart.take();
         }
     }
+    if to >= Format::V0_3 {
+        crate::sessions::chap::move_into_table(map);
+    }
 
     map.format = to;
     (SingleResult::Done, Changed::Yes)

@@ -1,11 +1,11 @@
-//! Command handlers for initiator sessions and the CHAP account. Sessions are registered so that a delayed
+//! Command handlers for initiator sessions. Sessions are registered so that a delayed
 //! write through an earlier gateway can be fenced (replication.md H13).
 
 use crate::apply::{Changed, Outcome, check_limit, check_text};
 use crate::reservations::apply::session_lost;
 use crate::{
-    CHAP_SECRET_BYTES, Chap, ClusterMap, CommandError, FenceTarget, MAX_ENDED_SESSIONS, MAX_NEXUS_BYTES,
-    MAX_SESSIONS, Session, SessionKey, SingleResult,
+    ClusterMap, CommandError, FenceTarget, MAX_ENDED_SESSIONS, MAX_NEXUS_BYTES, MAX_SESSIONS, Session,
+    SessionKey, SingleResult,
 };
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{GatewayId, SessionId, VolumeId};
@@ -150,20 +150,4 @@ pub(crate) fn end(
     session_lost(map, &key);
     forget_old_ended(map);
     Ok((SingleResult::Done, Changed::Yes))
-}
-
-pub(crate) fn set_chap(map: &mut ClusterMap, chap: Option<Chap>, disconnect: bool) -> Outcome {
-    if let Some(chap) = &chap {
-        check_text("CHAP user name", &chap.user, MAX_NEXUS_BYTES)?;
-        let min = *CHAP_SECRET_BYTES.start();
-        let max = *CHAP_SECRET_BYTES.end();
-        let bytes = chap.secret.len();
-        if !CHAP_SECRET_BYTES.contains(&bytes) {
-            return Err(CommandError::BadChapSecret { bytes, min, max });
-        }
-    }
-    let changed = if map.chap == chap && !disconnect { Changed::No } else { Changed::Yes };
-    map.chap = chap;
-    map.iscsi_disconnects += u64::from(disconnect);
-    Ok((SingleResult::Done, changed))
 }

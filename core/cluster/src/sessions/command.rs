@@ -34,8 +34,10 @@ pub enum SessionCommand {
     Renew { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId, was: GatewayId },
     /// Reports that an initiator's session has ended and has no requests in flight.
     End { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId },
-    /// Sets or clears the CHAP account. `disconnect` also ends all iSCSI sessions.
+    /// Sets a CHAP account, or removes all of them. `disconnect` also ends all iSCSI sessions.
     SetChap { chap: Option<Chap>, disconnect: bool },
+    /// Removes a CHAP account, and its access to all volumes.
+    RemoveChap { user: String },
 }
 
 impl SessionCommand {
@@ -46,6 +48,7 @@ impl SessionCommand {
             | Self::Renew { .. }
             | Self::End { .. }
             | Self::SetChap { .. } => Handling::idempotent(Format::FIRST),
+            Self::RemoveChap { .. } => Handling::idempotent(Format::V0_3),
         }
     }
 
@@ -63,7 +66,8 @@ impl SessionCommand {
             Self::End { nexus, gateway, session, volume } => {
                 sessions::end(map, nexus, gateway, session, volume)
             }
-            Self::SetChap { chap, disconnect } => sessions::set_chap(map, chap, disconnect),
+            Self::SetChap { chap, disconnect } => sessions::chap::set(map, chap, disconnect),
+            Self::RemoveChap { user } => sessions::chap::remove(map, &user),
         }
     }
 }

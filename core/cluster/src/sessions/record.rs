@@ -42,7 +42,7 @@ pub struct Session {
     pub last_change: Option<u64>,
 }
 
-/// The CHAP account of the cluster. Its secret is never printed.
+/// A CHAP account. Its secret is never printed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chap {
     pub user: String,

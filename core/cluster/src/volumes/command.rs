@@ -6,7 +6,7 @@ use crate::segments::apply::{differences, lost};
 use crate::volumes::apply::{copies, space};
 use crate::{ClusterMap, Subject, vms, volumes};
 use alloc::{string::String, vec::Vec};
-use holdfast_types::{HostId, SegmentId, UnixSeconds, VolumeId};
+use holdfast_types::{HostId, SegmentId, UnixSeconds, VolumeClient, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// A change to volumes. The order of variants is part of the log format.
@@ -28,6 +28,11 @@ pub enum VolumeCommand {
     SetCopies { subject: Subject, copies: u8, may_lower: bool },
     /// Resolves the volume's segments whose copies differ: the copy on `host` stays, and the others are rebuilt.
     Resolve { volume: VolumeId, host: HostId },
+    /// Replaces the clients that may open a volume.
+    SetClients { volume: VolumeId, clients: Vec<VolumeClient> },
+    /// Keeps the access of the CHAP account and of these clients to the volumes that they can open before format 56. It
+    /// precedes `RaiseFormat` in one batch.
+    InheritClients(Vec<VolumeClient>),
 }
 
 impl VolumeCommand {
@@ -39,6 +44,7 @@ impl VolumeCommand {
             Self::Create { .. } | Self::Salvage { .. } | Self::Delete { .. } | Self::Resolve { .. } => {
                 Handling::once(Format::FIRST)
             }
+            Self::SetClients { .. } | Self::InheritClients(_) => Handling::idempotent(Format::V0_3),
         }
     }
 
@@ -62,6 +68,8 @@ impl VolumeCommand {
                 copies::set_copies(map, subject, copies, may_lower)
             }
             Self::Resolve { volume, host } => differences::resolve(map, volume, host),
+            Self::SetClients { volume, clients } => volumes::clients::set(map, volume, clients),
+            Self::InheritClients(clients) => volumes::clients::inherit(map, clients),
         }
     }
 }

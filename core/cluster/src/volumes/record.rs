@@ -1,9 +1,10 @@
 //! The record of a volume, and the volumes that gateways export.
 
-use crate::{ClusterMap, Vm, VmSettings};
-use alloc::{format, string::String, sync::Arc};
+use crate::{Chap, ClusterMap, Format, Vm, VmSettings};
+use alloc::{format, string::String, sync::Arc, vec::Vec};
 use holdfast_types::{
-    ChapSecret, Export, Exports, Generation, Growing, ProcessId, SegmentInfo, UnixSeconds, VolumeId,
+    ChapSecret, Export, Exports, Generation, Growing, ProcessId, SegmentInfo, UnixSeconds, VolumeClient,
+    VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,10 @@ pub struct Volume {
     pub space: Growing<crate::VolumeSpace>,
     #[serde(serialize_with = "crate::segments::departures::serialize")]
     pub departures: Growing<crate::Departures>,
+    /// The clients that may open the volume and its snapshots, besides root on a host. A clone begins without any.
+    pub clients: Vec<VolumeClient>,
+    /// True if the upgrade to format 56 has set `clients`, and no admin since. They then end if a VM takes the volume.
+    pub has_inherited_clients: bool,
 }
 
 impl Volume {
@@ -86,12 +91,22 @@ impl ClusterMap {
         self.segments.of_volume(volume).iter()
     }
 
-    /// Returns the volumes and the CHAP account that every gateway serves.
+    /// Returns the volumes that every gateway serves, with their clients and the CHAP accounts.
     pub fn exports(&self) -> Exports {
+        let live = self.volumes.values().filter(|volume| !volume.is_hidden());
+        let opened = live.clone().filter(|volume| !volume.clients.is_empty());
+        let secret = |it: &Chap| ChapSecret { user: it.user.clone(), secret: it.secret.clone() };
+
         Exports {
-            volumes: self.volumes.values().filter(|v| !v.is_hidden()).map(Volume::export).collect(),
+            volumes: live.map(Volume::export).collect(),
             lineages: self.lineages.clone(),
-            chap: self.chap.as_ref().map(|c| ChapSecret { user: c.user.clone(), secret: c.secret.clone() }),
+            clients: opened.map(|volume| (volume.id, volume.clients.clone())).collect(),
+            unrestricted: if self.format < Format::V0_3 {
+                self.volumes_without_owner()
+            } else {
+                Default::default()
+            },
+            chap: self.all_chap_accounts().map(secret).collect(),
             not_joined: false,
         }
     }

@@ -138,6 +138,8 @@ pub(crate) mod tests {
                 former_name: None,
                 space: Default::default(),
                 departures: Default::default(),
+                clients: Vec::new(),
+                has_inherited_clients: false,
             };
             map.volumes.insert(id, volume);
         }
@@ -165,6 +167,7 @@ pub(crate) mod tests {
         let opening = ConnectionInfo {
             kind: FrontEndKind::Nbd,
             client: crate::ClientKind::Initiator,
+            origin: holdfast_types::ClientOrigin::Privileged,
             portal: String::new(),
             entropy: [0; 32],
         };

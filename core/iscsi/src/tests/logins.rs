@@ -159,7 +159,7 @@ fn secret() -> ChapSecret {
 
 fn guarded() -> Client {
     let mut exports = exports();
-    exports.chap = Some(secret());
+    exports.chap = vec![secret()];
     Client::connect(exports)
 }
 
@@ -193,7 +193,7 @@ fn a_public_portal_refuses_all_logins_without_a_secret() {
         assert_eq!(client.next_pdu().header.u16(36), 0x0202);
         assert_eq!(client.closed, Some(CloseReason::NoSecret));
     }
-    let mut client = Client::connect_to(true, Exports { chap: Some(secret()), ..exports() });
+    let mut client = Client::connect_to(true, Exports { chap: vec![secret()], ..exports() });
     client.login(0, &format!("{base}AuthMethod=CHAP\0"));
     assert_eq!(client.next_text(), "TargetPortalGroupTag=1 AuthMethod=CHAP ");
 }
@@ -216,6 +216,68 @@ fn chap_steps_are_accepted_only_in_order() {
     let mut mutual = guarded();
     mutual.login(0, &format!("{base}AuthMethod=CHAP\0CHAP_I=1\0CHAP_C=0x00\0"));
     assert_eq!(mutual.next_pdu().header.u16(36), 0x0201);
+}
+
+/// Returns a remote initiator that has received the challenge for `target`. Alice has the volume `demo`, and Bob has none.
+fn challenged(target: &str) -> Client {
+    let mut exports = exports();
+    exports.chap = vec![secret(), ChapSecret { user: "bob".into(), secret: "battery-staple-2".into() }];
+    exports.clients.insert(VolumeId(7), vec![holdfast_types::VolumeClient::Chap("alice".into())]);
+
+    let mut client = Client::connect_from(ClientOrigin::Remote([192, 0, 2, 7].into()), true, exports);
+    client.login(0, &format!("{INITIATOR}{target}AuthMethod=CHAP\0"));
+    assert_eq!(client.next_pdu().header.u16(36), 0, "nothing is revealed before the authentication");
+    client.login(0, "CHAP_A=5\0");
+    client.next_pdu();
+    client
+}
+
+fn prove(client: &mut Client, user: &str, secret: &str) {
+    use md5::{Digest, Md5};
+    let proof = Md5::digest([&[9][..], secret.as_bytes(), &Md5::digest([9; 32])].concat());
+    let proof: String = proof.iter().map(|byte| format!("{byte:02x}")).collect();
+    client.login(FINAL | 3, &format!("CHAP_N={user}\0CHAP_R=0x{proof}\0"));
+}
+
+#[test]
+fn a_volume_of_another_account_looks_like_a_missing_one() {
+    let missing = "TargetName=iqn.2026-11.io.holdfast:none\0";
+    for (target, user, secret, status, closed) in [
+        (TARGET, "alice", "correct-horse-1", 0, None),
+        (TARGET, "bob", "battery-staple-2", 0x0203, Some(CloseReason::NotAClient)),
+        (missing, "bob", "battery-staple-2", 0x0203, Some(CloseReason::NoSuchTarget)),
+        (TARGET, "alice", "battery-staple-2", 0x0201, Some(CloseReason::AuthenticationFailed)),
+        (missing, "alice", "battery-staple-2", 0x0201, Some(CloseReason::AuthenticationFailed)),
+    ] {
+        let mut client = challenged(target);
+        prove(&mut client, user, secret);
+        assert_eq!((client.next_pdu().header.u16(36), client.closed), (status, closed), "{target} {user}");
+    }
+}
+
+#[test]
+fn a_login_waits_for_a_map_that_may_name_its_account_as_a_client() {
+    let mut client = challenged(TARGET);
+    client.knows_newest = false;
+    prove(&mut client, "bob", "battery-staple-2");
+    assert_eq!(client.heard.len(), 0);
+
+    client.exports.clients.insert(VolumeId(7), vec![holdfast_types::VolumeClient::Chap("bob".into())]);
+    client.lookup_finished(true);
+    assert_eq!(client.login.and_then(|login| login.chap_user).as_deref(), Some("bob"));
+}
+
+#[test]
+fn discovery_names_only_the_targets_of_the_account() {
+    for (user, secret, count) in [("alice", "correct-horse-1", 1), ("bob", "battery-staple-2", 0)] {
+        let mut client = challenged("SessionType=Discovery\0");
+        prove(&mut client, user, secret);
+        client.next_pdu();
+        for question in ["SendTargets=All\0", "SendTargets=iqn.2026-11.io.holdfast:demo\0"] {
+            client.numbered(request::TEXT, 5, |_| {}, question.as_bytes());
+            assert_eq!(client.next_text().matches("TargetName=").count(), count, "{user}: {question}");
+        }
+    }
 }
 
 #[test]

@@ -12,8 +12,8 @@ use crate::{
 use alloc::{collections::VecDeque, string::String, vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
-    BlockResult, CloseReason, Duration, Export, Exports, ReservationRequest, SessionId, SessionLogin,
-    SessionOutput, Time, VolumeId,
+    BlockResult, ClientOrigin, CloseReason, Duration, Export, Exports, ReservationRequest, SessionId,
+    SessionLogin, SessionOutput, Time, VolumeId,
 };
 
 const TARGET: &str = "TargetName=iqn.2026-11.io.holdfast:demo\0";
@@ -54,7 +54,11 @@ impl Client {
 
     /// Connects to a portal. `needs_chap` simulates a portal that other hosts can reach.
     fn connect_to(needs_chap: bool, exports: Exports) -> Client {
-        let config = SessionConfig { portal: "127.0.0.1:3260".into(), needs_chap, entropy: [9; 32] };
+        Client::connect_from(ClientOrigin::Privileged, needs_chap, exports)
+    }
+
+    fn connect_from(origin: ClientOrigin, needs_chap: bool, exports: Exports) -> Client {
+        let config = SessionConfig { portal: "127.0.0.1:3260".into(), needs_chap, origin, entropy: [9; 32] };
         Client {
             session: Session::new(Time(0), SessionId(4), config),
             exports,

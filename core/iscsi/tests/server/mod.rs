@@ -111,7 +111,7 @@ pub struct Server {
 impl Server {
     /// Starts the server, which runs until the test process exits.
     pub fn start(size: u64, chap: Option<ChapSecret>) -> Server {
-        let mut exports = Exports { chap, ..Exports::default() };
+        let mut exports = Exports { chap: chap.into_iter().collect(), ..Exports::default() };
         let export = Export { volume: VolumeId(1), size, unique_id: 0x1234_5678_9abc_def0 };
         exports.volumes.insert("demo".into(), export);
         let exports = Arc::new(exports);
@@ -140,8 +140,12 @@ fn serve(mut socket: TcpStream, id: u64, exports: &Exports, memory: &Mutex<Memor
     let start = Instant::now();
     let now = || Time(start.elapsed().as_nanos() as u64);
     let _ = socket.set_nodelay(true);
-    let config =
-        SessionConfig { portal: address.to_string(), needs_chap: false, entropy: [id as u8 + 1; 32] };
+    let config = SessionConfig {
+        portal: address.to_string(),
+        needs_chap: false,
+        origin: holdfast_types::ClientOrigin::Privileged,
+        entropy: [id as u8 + 1; 32],
+    };
     let mut session = Session::new(now(), SessionId(id), config);
 
     let mut buffer = vec![0; 64 << 10];

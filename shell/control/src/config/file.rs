@@ -57,9 +57,9 @@ nbd = 10809       # NBD
 # to serve other hosts as well. Then restart the daemon; holdfast.socket needs no change.
 [listen]
 iscsi = \"127.0.0.1\"   # On a non-loopback address, logins are refused until you run `holdfast chap set`.
-nbd = \"127.0.0.1\"     # NBD has no authentication: any other host that reaches it can read and write.
+nbd = \"127.0.0.1\"     # Another host gets only the volumes whose clients include its address.
 # Accounts of this host that are admitted besides root and the daemon's user: names, or user IDs in quotes.
-local_users = []      # iSCSI and NBD, for example [\"libvirt-qemu\"]. They can read and write all volumes.
+local_users = []      # iSCSI and NBD, for example [\"libvirt-qemu\"]. Each gets the volumes whose clients include it.
 metrics_users = []    # the metrics page, for example [\"prometheus\"]
 # Management address: one address of this host for the console and the API. The default is `address`.
 # If the two differ, the API port on `address` serves only joining hosts.

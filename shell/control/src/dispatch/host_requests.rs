@@ -13,7 +13,7 @@ use crate::services::Services;
 use crate::snapshots;
 use crate::update;
 use crate::vms::{self, guest_agent, shutdown, thumbnail};
-use crate::volumes::{check, reservations, sessions};
+use crate::volumes::{check, clients, reservations, sessions};
 use bytes::Bytes;
 use holdfast_cluster::FenceTarget;
 use holdfast_net::Purpose;
@@ -110,6 +110,7 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
         check::CheckEmptySegments { volume, segments } => {
             check::check_empty(shared, &segment_keys(volume, &segments)).await
         },
+        clients::GetAdmittedClients {} => clients::admitted_here(&shared.config),
         sessions::AskInitiator { target } => sessions::is_initiator_alive(shared, target).await,
         reservations::NotifyGateway { notice } => reservations::take_notice(shared, notice).await,
         shutdown::ExchangeShutdown { from, report } => vms.shutdown.exchange(shared, from, report),

@@ -332,6 +332,7 @@ fn volume_with_health(
         lost_segments: map.segments_with_losses(holdfast_types::SnapshotId::live(volume.id)).len() as u32,
         reservations_version: map.shown_reservations(volume.id).map(|it| it.version()),
         rollback,
+        clients: volume.clients.iter().map(ToString::to_string).collect(),
     }
 }
 

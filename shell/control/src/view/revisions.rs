@@ -39,7 +39,10 @@ fn alarm_target_revision(id: u64, target: &NotificationTarget) -> String {
 
 pub(super) fn volume_revision(map: &ClusterMap, volume: &Volume) -> String {
     let schedule = schedule(map, Subject::Volume(volume.id));
-    revision(volume.id.0, &(&volume.name, volume.size, volume.copies, &volume.pool, schedule))
+    revision(
+        volume.id.0,
+        &(&volume.name, volume.size, volume.copies, &volume.pool, schedule, &volume.clients),
+    )
 }
 
 pub(super) fn host_revision(host: &Host) -> String {

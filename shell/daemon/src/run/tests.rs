@@ -53,7 +53,7 @@ async fn every_kind_of_call_answers_the_same_over_both_sockets() {
         // These calls have empty responses. A CHAP secret needs at least 12 characters.
         let chap = SetChap { user: "u".into(), secret: "s".repeat(12), disconnect: false };
         client.send(&SET_CHAP, (), &chap).await.unwrap();
-        client.ask(&CLEAR_CHAP, ()).await.unwrap();
+        client.query(&CLEAR_CHAP, (), &Default::default()).await.unwrap();
 
         // Errors arrive intact from a query, a deletion and a console. There is no task 77, and no VM `nobody`.
         assert_eq!(

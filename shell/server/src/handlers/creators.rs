@@ -13,6 +13,8 @@ use holdfast_control::unix_seconds;
 use holdfast_events::AccessAction;
 use std::sync::Arc;
 
+const REPLACE_CHAP_SECRET: &str = "holdfast chap set --user USER --secret-file FILE --disconnect";
+
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
         .on(&CREDENTIALS, |ask| ask.host.credentials(ask.query))
@@ -140,11 +142,9 @@ fn shown(map: &ClusterMap, credential: &Credential) -> Option<api::Credential> {
         Credential::LoginProvider(name) => {
             removable("login-provider", name, Some(map.login_providers.get(name)?.created))
         }
-        Credential::Chap => {
-            // The user name stays out of the command, because it may contain characters that a shell would run.
-            let replace = "holdfast chap set --user USER --secret-file FILE --disconnect";
-            entry("chap", &map.chap.as_ref()?.user, None, replace.into())
-        }
+        // The user name stays out of the commands, because it may contain characters that a shell would run.
+        Credential::Chap => entry("chap", &map.chap.as_ref()?.user, None, REPLACE_CHAP_SECRET.into()),
+        Credential::ChapAccount(user) => entry("chap", user, None, REPLACE_CHAP_SECRET.into()),
         Credential::Host(id) => {
             let name = map.host_name(*id);
             entry("host", &name, None, format!("holdfast host expel {name}"))

@@ -7,7 +7,7 @@ mod backup_policies;
 mod backups;
 mod bin;
 pub(crate) mod certificate;
-mod chap;
+mod clients;
 mod clones;
 mod cloud_init;
 mod cluster;
@@ -113,7 +113,7 @@ pub(crate) fn routes() -> Routes {
         creators::routes,
         joining::routes,
         login::routes,
-        chap::routes,
+        clients::routes,
         login_providers::routes,
         certificate::routes,
         trust::routes,

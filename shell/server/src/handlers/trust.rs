@@ -191,10 +191,10 @@ fn exposed_secrets(map: &ClusterMap) -> Vec<ExposedSecret> {
     let mut all = Vec::new();
     let mut add = |what: String, advice: &str| all.push(ExposedSecret { what, advice: advice.into() });
 
-    if let Some(chap) = &map.chap {
+    for chap in map.all_chap_accounts() {
         add(
             format!("the CHAP secret of {}", chap.user),
-            "it still opens all volumes: run `holdfast chap set --disconnect`",
+            "it still opens its volumes: run `holdfast chap set --disconnect`",
         );
     }
 

@@ -8,9 +8,11 @@ use holdfast_api::update::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, Format, RebootPolicy, UpdateCommand, UpdatePhase, UpdateTerms, Upgrade,
+    ClusterMap, Command, Format, RebootPolicy, SingleCommand, UpdateCommand, UpdatePhase, UpdateTerms,
+    Upgrade, VolumeCommand,
 };
 use holdfast_control::update::{preview, status};
+use holdfast_control::volumes::clients::admitted_anywhere;
 use holdfast_control::{defaults, unix_seconds};
 use holdfast_events::UpdateEvent;
 use holdfast_health::{update_delay, warnings_before_update};
@@ -76,7 +78,8 @@ impl Context {
     /// Raises the cluster's format. A dry run returns the current state, which lists the abilities that need the new
     /// format.
     async fn confirm_upgrade(self) -> Result<UpgradeStatus, ApiError> {
-        let before = self.upgrade(&*self.confirmed_map().await?);
+        let map = self.confirmed_map().await?;
+        let before = self.upgrade(&map);
         if before.state == UpgradeState::Waiting {
             return Err(not_upgraded(&before));
         }
@@ -84,7 +87,10 @@ impl Context {
             return Ok(before);
         }
 
-        self.propose(Command::RaiseFormat { to: Format::KNOWN }).await?;
+        // The clients keep their volumes in the same log entry, so that no session ends in between.
+        let inherit = VolumeCommand::InheritClients(admitted_anywhere(&self.shared, &map).await?);
+        let raise = SingleCommand::RaiseFormat { to: Format::KNOWN };
+        self.propose_together(vec![SingleCommand::Volume(inherit), raise], |_| ()).await?;
         self.audit(UpdateEvent::UpgradeConfirmed { format: Format::KNOWN.0 });
 
         // This host must have the new map, because the caller's next request may need the format.

@@ -29,8 +29,13 @@ impl World {
         let at = self.any_working_shard(host);
         let Some(socket) = self.socket(host, connection) else { return Ok(()) };
         socket.shard = at.shard;
-        let opening =
-            ConnectionInfo { kind, client: ClientKind::Trusted, portal: String::new(), entropy: [0; 32] };
+        let opening = ConnectionInfo {
+            kind,
+            client: ClientKind::Trusted,
+            origin: holdfast_types::ClientOrigin::Privileged,
+            portal: String::new(),
+            entropy: [0; 32],
+        };
         self.run_engine(at, Input::SessionOpened { connection, opening })
     }
 

@@ -76,6 +76,8 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
             former_name: None,
             space: Default::default(),
             departures: Default::default(),
+            clients: Vec::new(),
+            has_inherited_clients: false,
         },
     );
     Ok((SingleResult::Volume(id), Changed::Yes))

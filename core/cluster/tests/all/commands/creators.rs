@@ -173,8 +173,8 @@ fn all_that_a_removed_admin_has_created_is_orphaned_even_if_she_used_a_token() {
         Credential::Grant(GrantId(6)),
         Credential::Grant(GrantId(7)),
         Credential::LoginProvider("hers".into()),
-        Credential::Chap,
         Credential::Host(HostId(2)),
+        Credential::ChapAccount("u".into()),
     ];
     assert_eq!(orphans(&map), expected);
 

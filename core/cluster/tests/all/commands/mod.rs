@@ -4,6 +4,7 @@ use holdfast_cluster::*;
 use holdfast_types::*;
 
 mod access;
+mod clients;
 mod clones;
 mod creators;
 mod deletion;

@@ -3,6 +3,7 @@
 //!
 //! A session survives any loss of peers or quorum; its requests wait at the gateway.
 
+mod access;
 mod reservations;
 mod transfer;
 
@@ -18,8 +19,8 @@ use bytes::Bytes;
 use holdfast_cluster::{ClusterMap, SessionKey};
 use holdfast_scsi::Access;
 use holdfast_types::{
-    BlockError, BlockRequest, BlockResult, CloseReason, ConnectionId, Exports, GatewayId, Generation,
-    ProcessId, SegmentKey, SessionId, SessionLogin, SessionOutput, SnapshotId, Time, VolumeId,
+    BlockError, BlockRequest, BlockResult, ClientOrigin, CloseReason, ConnectionId, Exports, GatewayId,
+    Generation, ProcessId, SegmentKey, SessionId, SessionLogin, SessionOutput, SnapshotId, Time, VolumeId,
 };
 
 /// The sessions of this host, by connection. A session's ID equals its connection's ID.
@@ -44,6 +45,7 @@ struct Session {
     front: FrontEnd,
     kind: FrontEndKind,
     client: ClientKind,
+    origin: ClientOrigin,
     login: Option<SessionLogin>,
     /// The login response, while it is being held back.
     held_output: Option<Vec<Bytes>>,
@@ -160,13 +162,14 @@ impl Engine {
         opening: ConnectionInfo,
         out: &mut Outputs,
     ) {
-        let ConnectionInfo { kind, client, portal, entropy } = opening;
+        let ConnectionInfo { kind, client, origin, portal, entropy } = opening;
         let id = SessionId(connection.0);
         let front = match kind {
             FrontEndKind::Iscsi => {
                 let config = holdfast_iscsi::SessionConfig {
                     portal,
                     needs_chap: self.config.iscsi_needs_chap,
+                    origin: origin.clone(),
                     entropy,
                 };
                 FrontEnd::Iscsi(alloc::boxed::Box::new(holdfast_iscsi::Session::new(now, id, config)))
@@ -185,6 +188,7 @@ impl Engine {
                 front,
                 kind,
                 client,
+                origin,
                 login: None,
                 held_output: None,
                 seen: 0,
@@ -255,6 +259,8 @@ impl Engine {
     }
 
     pub(crate) fn exports_changed(&mut self, now: Time, out: &mut Outputs) {
+        self.end_forbidden_sessions(now, out);
+
         let connections: Vec<ConnectionId> = self.sessions.open.keys().copied().collect();
         for connection in connections {
             self.with_session(now, connection, out, |front, exports, o| {
@@ -308,12 +314,7 @@ impl Engine {
     ) {
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
         let mut orders = self.buffers.session.take();
-        // A VM's process chooses among its own volumes only. Once it has chosen, `admit_process` holds its
-        // requests if it loses the volume, so that its guest sees no error.
-        let own = match (session.client, &session.login) {
-            (ClientKind::Vm(process), None) => Some(self.map.exports_for(process)),
-            _ => None,
-        };
+        let own = session.choice_of_volumes(&self.map, &self.exports);
         call(&mut session.front, own.as_ref().unwrap_or(&self.exports), &mut orders);
         self.timers.set(TimerKey::Session(connection), session.front.next_timer());
         self.session_outputs(now, connection, orders.drain(..), out);

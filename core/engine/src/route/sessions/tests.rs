@@ -29,6 +29,8 @@ fn engine() -> Engine {
         former_name: None,
         space: Default::default(),
         departures: Default::default(),
+        clients: Vec::new(),
+        has_inherited_clients: false,
     };
 
     // List this host in the map; otherwise it serves no client.
@@ -91,6 +93,7 @@ fn send_login(engine: &mut Engine, connection: ConnectionId, name: &str) -> Outp
     let opening = ConnectionInfo {
         kind: FrontEndKind::Iscsi,
         client: ClientKind::Initiator,
+        origin: ClientOrigin::Privileged,
         portal: String::new(),
         entropy: [0; 32],
     };
@@ -194,7 +197,13 @@ fn set_writer(engine: &mut Engine, process: Option<ProcessId>, generation: u64) 
 /// Opens an export over NBD. Returns true if the client is admitted.
 fn open_export(engine: &mut Engine, connection: u64, client: ClientKind, export: &str) -> bool {
     let connection = ConnectionId(connection);
-    let opening = ConnectionInfo { kind: FrontEndKind::Nbd, client, portal: String::new(), entropy: [0; 32] };
+    let opening = ConnectionInfo {
+        kind: FrontEndKind::Nbd,
+        client,
+        origin: ClientOrigin::Privileged,
+        portal: String::new(),
+        entropy: [0; 32],
+    };
     handle(engine, Input::SessionOpened { connection, opening });
     // The client's flags, and `NBD_OPT_EXPORT_NAME`.
     let option =

@@ -79,6 +79,9 @@ impl Engine {
         if is_disconnected || self.sessions_of_nexus(&login).iter().any(|other| *other > connection) {
             return out.push(Output::SessionClose { connection, reason: CloseReason::Logout });
         }
+        if session.is_forbidden(&login, &self.exports) {
+            return out.push(Output::SessionClose { connection, reason: CloseReason::NotAClient });
+        }
         self.sessions.open.insert(connection, session);
         self.logged_in(now, connection, login, map.version, out);
         self.session_outputs(now, connection, outputs.into_iter(), out);

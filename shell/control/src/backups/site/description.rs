@@ -46,6 +46,9 @@ pub(super) struct Object {
     /// The name of the VM that has this volume as a disk.
     pub disk_of: Option<String>,
     pub snapshot_schedule: Option<Schedule>,
+    /// The clients of the volume or of the VM's disks, by the volumes' names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub clients: BTreeMap<String, Vec<String>>,
 }
 
 impl Object {
@@ -84,6 +87,7 @@ impl Site {
             people: _,
             api_tokens: _,
             chap: _,
+            chap_accounts: _,
             // These belong to the hardware, which a new site does not share.
             hosts: _,
             disks: _,
@@ -170,6 +174,7 @@ fn objects(map: &ClusterMap) -> Vec<Object> {
             .cloned()
             .collect(),
         snapshot_schedule: snapshot_schedules.get(&subject).map(|schedule| api_schedule(schedule)),
+        clients: super::clients::describe(map, subject),
         ..Object::default()
     };
 
@@ -202,6 +207,9 @@ fn objects(map: &ClusterMap) -> Vec<Object> {
             former_name: _,
             space: _,
             departures: _,
+            // `object` describes these.
+            clients: _,
+            has_inherited_clients: _,
         } = volume;
         Object {
             disk_of: users.get(id).copied().cloned(),

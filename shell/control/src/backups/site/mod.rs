@@ -3,6 +3,7 @@
 //! `description`, `settings`, `parts`, `plan` and `adoption` decide without I/O. The other modules do the I/O.
 
 pub mod adoption;
+mod clients;
 mod description;
 pub(crate) mod devices;
 mod parts;

@@ -329,6 +329,11 @@ impl Run<'_> {
             let schedule = Some(cluster_schedule(schedule)?);
             self.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule })).await?;
         }
+        if new.is_some() {
+            for command in super::clients::restore(&map, subject, object)? {
+                self.propose(command).await?;
+            }
+        }
         if let Subject::Vm(vm) = subject
             && self.request.start
             && object.ran

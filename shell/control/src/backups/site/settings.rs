@@ -34,6 +34,8 @@ pub(super) struct Settings {
     images: Vec<String>,
     api_tokens: Vec<String>,
     has_chap: bool,
+    /// The user names of the CHAP accounts. Version 0.2 stored only `has_chap`.
+    chap_users: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -99,7 +101,8 @@ impl Settings {
             people: DescribedPeople::of(&map.people),
             images: map.images.keys().cloned().collect(),
             api_tokens: map.api_tokens.keys().cloned().collect(),
-            has_chap: map.chap.is_some(),
+            has_chap: map.all_chap_accounts().next().is_some(),
+            chap_users: map.all_chap_accounts().map(|it| it.user.clone()).collect(),
         }
     }
 
@@ -237,8 +240,19 @@ impl Settings {
             ));
         }
 
-        if self.has_chap && map.chap.is_none() {
-            all.push("The site had a CHAP account for iSCSI. Set one with `holdfast chap set`.".into());
+        let accounts: Vec<_> =
+            self.chap_users.iter().filter(|it| !map.has_chap_account(it)).cloned().collect();
+        if !accounts.is_empty() {
+            all.push(format!(
+                "The iSCSI clients get their volumes once you set these accounts again with `holdfast chap set`: {}.",
+                some_names(&accounts)
+            ));
+        } else if self.has_chap && self.chap_users.is_empty() {
+            all.push(
+                "The site had a CHAP account for iSCSI. Set one with `holdfast chap set`, and give it its volumes with \
+                 `holdfast volume set --add-clients`."
+                    .into(),
+            );
         }
 
         all.into_iter().for_each(|warning| planner.warn(warning));

@@ -141,6 +141,8 @@ fn a_volume_whose_restore_was_interrupted_does_not_pass_as_restored() {
         former_name: None,
         space: Default::default(),
         departures: Default::default(),
+        clients: Vec::new(),
+        has_inherited_clients: false,
     };
     let heir = Heir { subject: Subject::Volume(id), task: TaskId(1), sequence: 20, content: UnixSeconds(20) };
     let heirs = std::sync::Arc::new([("volume.second.4".into(), heir)].into());

@@ -1,0 +1,125 @@
+//! API handlers for the CHAP accounts of initiators, and for the clients of volumes.
+
+use crate::context::{Basis, Context};
+use crate::routes::Routes;
+use holdfast_api::chap::{CHAP, CLEAR_CHAP, ChapAccount, ChapStatus, RemoveChap, SET_CHAP, SetChap};
+use holdfast_api::volumes::{CHANGE_CLIENTS, ChangeClients, Volume};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{
+    Chap, ClusterMap, Command, CommandError, Format, MAX_VOLUME_CLIENTS, NewCredential, SessionCommand,
+    SingleCommand, VolumeCommand,
+};
+use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::view;
+use holdfast_control::volumes::clients;
+use holdfast_events::{AccessAction, VolumeAction};
+use holdfast_settings::EditedList;
+use holdfast_types::{ClientOrigin, ConnectedClient, VolumeClient, VolumeId};
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&CHAP, |ask| ask.host.chap())
+        .on(&SET_CHAP, |ask| ask.host.set_chap(ask.body))
+        .on(&CLEAR_CHAP, |ask| ask.host.remove_chap(ask.query))
+        .on(&CHANGE_CLIENTS, |ask| ask.host.change_clients(ask.path, ask.body))
+}
+
+impl Context {
+    async fn chap(self) -> Result<ChapStatus, ApiError> {
+        let exports = self.newest_map().await.exports();
+        let origin = ClientOrigin::Account(Vec::new());
+
+        let mut accounts = Vec::new();
+        for account in &exports.chap {
+            let open = exports.open_to(ConnectedClient { origin: &origin, chap_user: Some(&account.user) });
+            accounts.push(ChapAccount {
+                user: account.user.clone(),
+                volumes: open.volumes.into_keys().collect(),
+            });
+        }
+        Ok(ChapStatus { user: accounts.first().map(|it| it.user.clone()), accounts })
+    }
+
+    async fn set_chap(self, SetChap { user, secret, disconnect }: SetChap) -> Result<(), ApiError> {
+        // Commas separate the entries of a list of clients.
+        let is_name = format!("chap:{user}").parse::<VolumeClient>().is_ok() && !user.contains(',');
+        if !is_name && !self.newest_map().await.has_chap_account(&user) {
+            let what = "a user name has 1 to 255 printable characters, without spaces and commas";
+            return Err(ApiError::new(ErrorKind::Invalid, what).field("user"));
+        }
+
+        self.issue(NewCredential::Chap { chap: Chap { user: user.clone(), secret }, disconnect }).await?;
+        self.audit(AccessAction::ChapSet { user });
+        Ok(())
+    }
+
+    async fn remove_chap(self, RemoveChap { user }: RemoveChap) -> Result<(), ApiError> {
+        let map = self.confirmed_map().await?;
+        let all: Vec<String> = map.all_chap_accounts().map(|it| it.user.clone()).collect();
+        let command = match &user {
+            Some(user) if !all.contains(user) => {
+                return Err(ApiError::not_among(user, "CHAP accounts", &all));
+            }
+            Some(user) if map.format >= Format::V0_3 => SessionCommand::RemoveChap { user: user.clone() },
+            _ => SessionCommand::SetChap { chap: None, disconnect: false },
+        };
+
+        self.propose(Command::Session(command)).await?;
+        for user in user.map_or(all, |user| vec![user]) {
+            self.audit(AccessAction::ChapRemoved { user });
+        }
+        Ok(())
+    }
+
+    async fn change_clients(self, name: String, request: ChangeClients) -> Result<Volume, ApiError> {
+        let volume = self.find_volume(&name)?.id;
+        self.propose_planned(Basis::SameMap, |map| {
+            let clients = edited_clients(map, volume, &request)?;
+            Ok(vec![SingleCommand::Volume(VolumeCommand::SetClients { volume, clients })])
+        })
+        .await?;
+
+        let map = self.newest_map().await;
+        let shown = view::volume(&map, map.volumes.get(&volume).ok_or_else(unexpected_result)?);
+        self.audit(VolumeAction::ClientsSet { name, clients: shown.clients.clone() });
+        Ok(shown)
+    }
+}
+
+/// Returns the clients of a volume after a change. Fails for a client that is new and has no CHAP account.
+fn edited_clients(
+    map: &ClusterMap,
+    volume: VolumeId,
+    change: &ChangeClients,
+) -> Result<Vec<VolumeClient>, ApiError> {
+    let old = &map.volumes.get(&volume).ok_or_else(|| rejected(CommandError::NoSuchVolume(volume)))?.clients;
+    if map.format < Format::V0_3 {
+        return Err(rejected(CommandError::FormatNotAgreed));
+    }
+    if change.remove_clients.len() > MAX_VOLUME_CLIENTS {
+        let what = "clients of a volume".into();
+        return Err(rejected(CommandError::LimitReached { what, limit: MAX_VOLUME_CLIENTS }));
+    }
+
+    let old_texts = clients::texts(old);
+    let edited =
+        EditedList::new(&old_texts, change.clients.clone(), &change.add_clients, &change.remove_clients);
+    if let Some(absent) = edited.absent {
+        return Err(ApiError::not_among(&absent, "clients", &old_texts));
+    }
+
+    let new = clients::parse(&edited.entries)?;
+    for client in new.iter().filter(|client| !old.contains(client)) {
+        if let VolumeClient::Chap(user) = client
+            && !map.has_chap_account(user)
+        {
+            return Err(ApiError::new(
+                ErrorKind::NotFound,
+                format!("no CHAP account has the user name {user:?}"),
+            )
+            .hint("add it with `holdfast chap set`; `holdfast chap show` lists the accounts")
+            .field("clients"));
+        }
+    }
+    Ok(new)
+}
