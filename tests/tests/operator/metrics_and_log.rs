@@ -98,3 +98,21 @@ fn every_line_of_the_log_is_json_when_asked_for() {
         }
     }
 }
+
+#[test]
+fn a_follower_gets_the_events_of_a_host_that_was_away_when_it_began() {
+    let mut cluster = Cluster::start(3);
+    cluster.cli(3, &["volume", "create", "made-on-three", "--size", "4M"]);
+    cluster.stop_host(3);
+
+    let output = cluster.folder().join("followed");
+    let followed = || std::fs::read_to_string(&output).unwrap_or_default();
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", r#"exec "$0" events --follow --since 1h --dir "$1" >"$2""#]);
+    command.arg(holdfast_tests::process::binary()).arg(cluster.dir(1)).arg(&output);
+    let _follower = holdfast_tests::process::ChildGuard::spawn_quiet(&mut command);
+    until("the stream has begun", LIMIT, || !followed().is_empty());
+
+    cluster.start_host(3);
+    until("the host's earlier event arrives", LIMIT, || followed().contains("volume made-on-three of"));
+}

@@ -31,7 +31,7 @@ impl Context {
     /// before `since_ms`.
     ///
     /// The cursor holds the last event that was read from each host. A follower is a client that streams events.
-    /// `since_ms` is the time of its last poll, and is 0 in its first poll and for other clients.
+    /// `since_ms` is [`Follower::since_ms`], and is 0 for other clients.
     async fn events_after(&self, read_to: &EventCursor, query: &EventQuery, since_ms: u64) -> Events {
         let map = view::observed_map(&self.shared);
         let hosts = map.hosts.keys().copied().filter(|host| query.host.is_none_or(|only| host.0 == only));
@@ -103,14 +103,19 @@ struct Follower {
     host: Context,
     read_to: EventCursor,
     query: EventQuery,
-    /// Time of the last poll, in Unix milliseconds. Zero before the first poll.
+    /// The time from which the follower wants the events of a host that is not in its cursor yet, in Unix milliseconds.
+    /// It is zero before the first poll, and then stays, because a host may answer only much later.
     since_ms: u64,
 }
 
 impl Follower {
     async fn poll(&mut self) -> Vec<Event> {
+        let began = self.query.since_ms.unwrap_or_else(|| unix_seconds().as_millis());
         let events = self.host.events_after(&self.read_to, &self.query, self.since_ms).await;
-        self.since_ms = self.since_ms.max(unix_seconds().as_millis());
+        if self.since_ms == 0 {
+            self.since_ms = began.max(1);
+        }
+
         // The limits of the query apply only to the first response.
         self.query.last = None;
         self.query.since_ms = None;
