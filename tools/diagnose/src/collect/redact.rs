@@ -25,7 +25,7 @@ const QR_MODULE: &str = r"(?:\xE2\x96[\x80\x84\x88]|\\u258[048])";
 /// The text before a value that a program has printed on a line of its own. An unindented line is missing here, because
 /// `/etc/machine-id` looks like a password of version 0.1.
 const PRINTED: &str = r"(?:(?:^|:|\\n|\#012)\ {4}|\]:|^MESSAGE=|\bstdout=|\becho(?:\ -n)?)";
-/// Maximum line length in bytes. Longer lines are redacted in chunks of this size.
+/// Maximum line length in bytes. The rest of a longer line is removed, because no pattern finds a secret across the cut.
 const MAX_LINE: u64 = 1 << 20;
 
 struct Patterns {
@@ -114,10 +114,23 @@ pub(super) fn redact_into(from: &mut dyn Read, out: &mut impl Write) -> io::Resu
     let mut from = BufReader::with_capacity(256 * 1024, from);
     let mut redactor = Redactor::default();
     let mut line = Vec::new();
+    let mut is_rest = false;
     loop {
         line.clear();
         let read = from.by_ref().take(MAX_LINE).read_until(b'\n', &mut line);
-        redactor.line(&line, out)?;
+        let is_cut = line.len() as u64 == MAX_LINE && !line.ends_with(b"\n");
+
+        if is_rest {
+            // A private key may begin in the removed part, and continue on the next lines.
+            redactor.line(&line, &mut io::sink())?;
+            if !is_cut {
+                out.write_all(b" <rest of a long line removed>\n")?;
+            }
+        } else {
+            redactor.line(&line, out)?;
+        }
+        is_rest = is_cut;
+
         if read? == 0 {
             return Ok(());
         }
@@ -169,6 +182,14 @@ pub(super) fn journal(newest_first: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_secret_hides_at_the_cut_of_a_long_line() {
+        let text = format!("{} password=hunter2 more\nnext line\n", "x".repeat(MAX_LINE as usize - 6));
+        let mut out = Vec::new();
+        redact_into(&mut text.as_bytes(), &mut out).unwrap();
+        assert!(out.ends_with(b"x passw <rest of a long line removed>\nnext line\n"));
+    }
 
     #[test]
     fn secrets_are_blanked_and_attacks_are_kept() {
