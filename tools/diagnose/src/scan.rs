@@ -39,7 +39,7 @@ use search_ahead::SearchPool;
 /// Maximum length of a line stored as evidence.
 const MAX_TEXT: usize = 600;
 /// Soft limit on the episodes (runs of matching lines) per rule and file. Once it is reached, a pause between
-/// matching lines no longer starts a new episode.
+/// matching lines no longer starts a new episode. Boots are exempt, because the report counts them.
 const MAX_EPISODES: usize = 400;
 /// A long file with more lines than this for each timestamp counts as having no clock.
 const MAX_LINES_PER_STAMP: u64 = 25;
@@ -577,7 +577,7 @@ impl<'r> Scanner<'r> {
 
         // Extend the open episode if this line follows closely, or if the rule has too many episodes already.
         if let Some(index) = self.open.get(&id).copied() {
-            let crowded = self.per_rule.get(&rule).copied().unwrap_or(0) >= MAX_EPISODES;
+            let crowded = !definition.boot && self.per_rule.get(&rule).copied().unwrap_or(0) >= MAX_EPISODES;
             let episode = &mut self.report.episodes[index];
             let since = self.now.micros() - episode.last.at.micros();
             let has_same_clock =

@@ -27,6 +27,15 @@ fn repeats_count_as_lines_of_the_rule_before_them() {
 }
 
 #[test]
+fn every_boot_of_a_host_that_keeps_rebooting_counts() {
+    let boot = |n| {
+        format!("Jan  7 {:02}:{:02}:00 cvk1 kernel: [    0.000000] Linux version 3.13.6\n", n / 60, n % 60)
+    };
+    let report = scan_text("cvk1/var/log/syslog", (0..600).map(boot).collect::<String>().as_bytes());
+    assert_eq!(ids(&report).iter().filter(|(id, _)| id == "boot.start").count(), 600);
+}
+
+#[test]
 fn a_new_year_in_a_log_without_years_is_a_step_forward() {
     let report = scan_text(
         "h/var/log/syslog",
