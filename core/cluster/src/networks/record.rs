@@ -46,6 +46,20 @@ pub enum NetworkDevice {
     Uplink(String),
 }
 
+impl Network {
+    /// Returns true if both networks carry some VLAN, or the untagged frames, of the same device.
+    pub(crate) fn overlaps(&self, other: &Network) -> bool {
+        let has_same_device =
+            self.bridge == other.bridge || (self.uplink.is_some() && self.uplink == other.uplink);
+        let shares_vlan = match &self.vlans {
+            Vlans::Untagged => other.vlans == Vlans::Untagged,
+            Vlans::Access(id) => other.vlans.contains(*id),
+            Vlans::Trunk(set) => set.iter().any(|id| other.vlans.contains(id)),
+        };
+        has_same_device && shares_vlan
+    }
+}
+
 impl ClusterMap {
     /// Returns the responsive hosts that have not yet reported on the present settings of a network. Their earlier
     /// report stays in force, so that a change holds up neither placement nor failover.

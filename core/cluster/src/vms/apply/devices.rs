@@ -333,19 +333,29 @@ pub(crate) fn change_interface(map: &mut ClusterMap, id: VmId, change: &Interfac
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// Checks that no VM has the MAC address of one of these interfaces on the same network. Each guest has a built-in
-/// network of its own.
+/// Checks that no VM has the MAC address of one of these interfaces on the same network, or on one that overlaps it.
+/// Each guest has a built-in network of its own.
 pub(crate) fn check_macs_are_free(map: &ClusterMap, new: &[Growing<Interface>]) -> Result<(), CommandError> {
     for (position, interface) in new.iter().enumerate().filter(|(_, interface)| interface.is_bridged()) {
-        let is_same =
-            |other: &Growing<Interface>| other.mac == interface.mac && other.network == interface.network;
+        let overlaps = |other: &Interface| {
+            let both = map.networks.get(&interface.network).zip(map.networks.get(&other.network));
+            map.format >= crate::Format::V0_3 && both.is_some_and(|(own, its)| own.overlaps(its))
+        };
+        let is_same = |other: &Growing<Interface>| {
+            other.mac == interface.mac && (other.network == interface.network || overlaps(other))
+        };
         let mac = mac_text(interface.mac);
-        let network = interface.network.clone();
         if new[..position].iter().any(is_same) {
             return Err(CommandError::NameTaken { what: ObjectType::Interface, name: mac });
         }
-        if let Some(vm) = map.vms.values().find(|vm| vm.spec.interfaces.iter().any(is_same)) {
-            return Err(CommandError::MacTaken { mac, network, vm: vm.name.clone() });
+        for vm in map.vms.values() {
+            if let Some(other) = vm.spec.interfaces.iter().find(|other| is_same(other)) {
+                return Err(CommandError::MacTaken {
+                    mac,
+                    network: other.network.clone(),
+                    vm: vm.name.clone(),
+                });
+            }
         }
     }
     Ok(())

@@ -200,3 +200,21 @@ fn a_changed_network_keeps_its_identity_but_never_gives_its_bridge_another_devic
         );
     }
 }
+
+#[test]
+fn a_mac_address_is_taken_on_every_network_of_the_same_vlan() {
+    let mut map = cluster(1);
+    ok(&mut map, add("lan", "br0", None));
+    ok(&mut map, add("same", "br0", None));
+    ok(&mut map, add("other", "br1", None));
+    ok(&mut map, add_trunk("low", "10-19"));
+    ok(&mut map, add_trunk("high", "19-29"));
+    ok(&mut map, new_vm("a", "lan"));
+    ok(&mut map, new_vm("bb", "low"));
+    ok(&mut map.clone(), new_vm("ccc", "same"));
+
+    map.format = Format::V0_3;
+    assert!(refused(&mut map, new_vm("ccc", "same")).ends_with("on network lan"));
+    assert!(refused(&mut map, new_vm("ccc", "high")).ends_with("on network low"));
+    ok(&mut map, new_vm("ccc", "other"));
+}
