@@ -62,6 +62,8 @@ pub struct UpdateFacts<'a> {
     pub problem: Option<Delay>,
     /// The volumes that clients other than VMs use through the host. `None` if the host is not ready.
     pub clients: Option<BTreeSet<VolumeId>>,
+    /// The volumes among them with an NBD client. The map does not know such clients, and they have only one path.
+    pub nbd_volumes: BTreeSet<VolumeId>,
 }
 
 /// The timers of the current step. A daemon that has lost them waits longer.
@@ -383,7 +385,7 @@ impl UpdateFacts<'_> {
             BTreeSet::from_iter(open.map(|(key, _)| key.initiator()))
         };
         let here = initiators(true);
-        !here.is_empty() && here.is_subset(&initiators(false))
+        !here.is_empty() && here.is_subset(&initiators(false)) && !self.nbd_volumes.contains(&volume)
     }
 }
 

@@ -9,7 +9,7 @@ use crate::route::sessions::SessionTransfer;
 use crate::shards::{Layout, ShardId, ShardMessage};
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
-use holdfast_cluster::{ClusterMap, FenceTarget, ConnectedClient, SessionKey};
+use holdfast_cluster::{ClusterMap, ConnectedClient, FenceTarget, SessionKey};
 use holdfast_replication::wire::Frame;
 use holdfast_replication::{CheckReport, ReplicationEvent};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, StoreEvent};

@@ -27,7 +27,9 @@ use alloc::{
     string::{String, ToString},
     vec::Vec,
 };
-use holdfast_types::{ClientOrigin, CloseReason, ExportQuery, Exports, ConnectedClient, SessionLogin, VolumeId};
+use holdfast_types::{
+    ClientOrigin, CloseReason, ConnectedClient, ExportQuery, Exports, SessionLogin, VolumeId,
+};
 
 /// Maximum total text length of a request that spans several PDUs.
 const MAX_TEXT_BYTES: usize = 64 << 10;

@@ -11,7 +11,7 @@ use crate::{
 };
 use alloc::{format, string::String, vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::{Exports, ConnectedClient, SessionOutput};
+use holdfast_types::{ConnectedClient, Exports, SessionOutput};
 
 /// Maximum total text length of a request that spans several PDUs.
 const MAX_TEXT_BYTES: usize = 64 << 10;

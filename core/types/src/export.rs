@@ -1,6 +1,6 @@
 //! The exports of a gateway: all volumes of the cluster by name, their clients, and the iSCSI login credentials.
 
-use crate::{ClientOrigin, Growing, Lineage, ConnectedClient, Snapshot, SnapshotId, VolumeClient, VolumeId};
+use crate::{ClientOrigin, ConnectedClient, Growing, Lineage, Snapshot, SnapshotId, VolumeClient, VolumeId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
 use core::fmt;

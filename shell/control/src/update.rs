@@ -28,6 +28,15 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 host_requests! {
     /// Asks for the volumes that clients other than VMs use through a host. A daemon that is still starting says `None`.
     GetClientsIfReady {} -> Option<BTreeSet<VolumeId>>;
+    /// Asks for those of these volumes that have an NBD client, which cannot have a second path.
+    GetNbdVolumes {} -> BTreeSet<VolumeId>;
+}
+
+/// Answers [`GetNbdVolumes`].
+pub(crate) async fn nbd_volumes(shared: &Shared) -> BTreeSet<VolumeId> {
+    let sessions = shared.data.status().await.map(|status| status.sessions).unwrap_or_default();
+    let of_nbd = sessions.iter().filter(|it| !it.is_vm && it.kind == holdfast_engine::FrontEndKind::Nbd);
+    of_nbd.filter_map(|it| it.volume).collect()
 }
 
 /// Answers [`GetClientsIfReady`]. The cluster's health cannot replace this check, because the copies of idle volumes count
@@ -63,6 +72,17 @@ async fn step(shared: &Shared, findings: &Findings, updater: &mut Updater) -> Op
     let host = before.updating_host()?;
     let attempt = before.update.attempt;
     let clients = shared.peers.ask_host(&before, host, ANSWER_TIMEOUT, GetClientsIfReady {}).await.flatten();
+    let mut nbd_volumes = BTreeSet::new();
+    if clients.as_ref().is_some_and(|volumes| !volumes.is_empty()) {
+        nbd_volumes.extend(
+            shared
+                .peers
+                .ask_host(&before, host, ANSWER_TIMEOUT, GetNbdVolumes {})
+                .await
+                .into_iter()
+                .flatten(),
+        );
+    }
 
     // A host may have fallen silent too recently for the map to say so.
     let map = map_with_silent_down(shared, &Connectivity::now(shared));
@@ -71,8 +91,10 @@ async fn step(shared: &Shared, findings: &Findings, updater: &mut Updater) -> Op
     let now = unix_seconds();
     let voters = shared.control.metrics().voters;
     let problem = update_delay(&map, &findings.problems(shared, &map, None));
-    let change = updater
-        .plan(boot_time(), &UpdateFacts { map: &map, clock: now, voters: &voters, problem, clients })?;
+    let change = updater.plan(
+        boot_time(),
+        &UpdateFacts { map: &map, clock: now, voters: &voters, problem, clients, nbd_volumes },
+    )?;
 
     let command = UpdateCommand::Advance { attempt, change: change.clone(), now };
     shared.control.propose(Command::Update(command)).await.ok()?;
@@ -159,6 +181,9 @@ pub async fn preview(shared: &Shared, map: &ClusterMap, problem: Option<Delay>) 
     let hosts = map.update.turns.iter().map(|turn| turn.host).collect();
     let answers = shared.peers.ask_hosts(map, hosts, ANSWER_TIMEOUT, |_| GetClientsIfReady {}, |it| it);
     let mut answered = answers.await.answered;
+    let hosts = answered.keys().copied().collect();
+    let mut of_nbd =
+        shared.peers.ask_hosts(map, hosts, ANSWER_TIMEOUT, |_| GetNbdVolumes {}, Some).await.answered;
 
     let voters = shared.control.metrics().voters;
     let problem = problem.or_else(|| check_returns_possible(map, unix_seconds()).err());
@@ -179,7 +204,9 @@ pub async fn preview(shared: &Shared, map: &ClusterMap, problem: Option<Delay>) 
         };
 
         let clients = answered.remove(&turn.host);
-        let facts = UpdateFacts { map, clock: unix_seconds(), voters: &voters, problem: None, clients };
+        let nbd_volumes = of_nbd.remove(&turn.host).unwrap_or_default();
+        let facts =
+            UpdateFacts { map, clock: unix_seconds(), voters: &voters, problem: None, clients, nbd_volumes };
         row.downtime = facts.downtime(turn.host);
         // The plans of a large cluster must not hold up the control thread.
         tokio::task::yield_now().await;

@@ -68,7 +68,14 @@ impl Site {
         let map = &self.rig.map;
         let problem = self.problem.clone();
         let clients = Some(self.clients.clone());
-        let facts = UpdateFacts { map, clock: CLOCK, voters: &[1, 2, 3].map(HostId), problem, clients };
+        let facts = UpdateFacts {
+            map,
+            clock: CLOCK,
+            voters: &[1, 2, 3].map(HostId),
+            problem,
+            clients,
+            nbd_volumes: BTreeSet::new(),
+        };
         let attempt = map.update.attempt;
         if let Some(change) = self.updater.plan(at(self.second), &facts) {
             self.order(UpdateCommand::Advance { attempt, change, now: CLOCK });
@@ -363,4 +370,27 @@ fn a_failing_evacuation_gives_up_until_an_operator_asks_again() {
         (0..3).for_each(|_| site.tick());
         assert_eq!(site.rig.run(20), "||a");
     }
+}
+
+#[test]
+fn an_nbd_client_has_no_other_path_even_beside_a_multipath_initiator() {
+    let volume = VolumeId(1);
+    let mut map = Site::new("a||", UpdateTerms::default()).rig.map;
+    for host in [HostId(1), HostId(2)] {
+        let gateway = holdfast_types::GatewayId { host, incarnation: map.hosts[&host].incarnation };
+        let session = holdfast_types::SessionId(1);
+        let nexus = format!("iqn.2026-11.test:a,i,0x{}", host.0);
+        let register =
+            holdfast_cluster::SessionCommand::Register { nexus, gateway, session, volume, seen: map.version };
+        holdfast_cluster::apply(&mut map, holdfast_cluster::Command::Session(register)).expect("it logs in");
+    }
+
+    let is_cut_off = |nbd_volumes| {
+        let voters = &[1, 2, 3].map(HostId);
+        let clients = Some([volume].into());
+        let facts = UpdateFacts { map: &map, clock: CLOCK, voters, problem: None, clients, nbd_volumes };
+        facts.downtime(HostId(1)).iter().any(|text| text.contains("no other path"))
+    };
+    assert!(!is_cut_off(BTreeSet::new()));
+    assert!(is_cut_off([volume].into()));
 }

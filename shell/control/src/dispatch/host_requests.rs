@@ -116,6 +116,7 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
         shutdown::ExchangeShutdown { from, report } => vms.shutdown.exchange(shared, from, report),
         shutdown::GetClientVolumes {} => shutdown::client_volumes(shared).await,
         update::GetClientsIfReady {} => update::clients_if_ready(shared, vms).await,
+        update::GetNbdVolumes {} => update::nbd_volumes(shared).await,
         vms::ResetVm { process } => vms.reset(process).await,
         guest_agent::Freeze { process, seconds } => {
             guest_agent::freeze(vms, process, Duration::from_secs(seconds)).await

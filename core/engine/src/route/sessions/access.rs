@@ -5,7 +5,7 @@ use crate::Engine;
 use crate::io::{ClientKind, FrontEndKind, Output, Outputs};
 use alloc::vec::Vec;
 use holdfast_cluster::ClusterMap;
-use holdfast_types::{ClientOrigin, CloseReason, ConnectionId, Exports, ConnectedClient, SessionLogin, Time};
+use holdfast_types::{ClientOrigin, CloseReason, ConnectedClient, ConnectionId, Exports, SessionLogin, Time};
 
 impl Session {
     /// Returns the volumes among which the client may choose, or `None` if its front end may see all of them. iSCSI checks
