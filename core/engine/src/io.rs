@@ -9,7 +9,7 @@ use crate::route::sessions::SessionTransfer;
 use crate::shards::{Layout, ShardId, ShardMessage};
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
-use holdfast_cluster::{ClusterMap, ConnectedClient, FenceTarget, SessionKey};
+use holdfast_cluster::{ClusterMap, FenceTarget, Requester, SessionKey};
 use holdfast_replication::wire::Frame;
 use holdfast_replication::{CheckReport, ReplicationEvent};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, StoreEvent};
@@ -300,7 +300,7 @@ pub enum Output {
     EndSession(Registration),
     /// Reads or changes a volume's reservations. The response is [`Input::ReservationsServed`] or
     /// [`Input::SessionMoved`].
-    ServeReservations { from: ConnectedClient, request: ReservationRequest },
+    ServeReservations { from: Requester, request: ReservationRequest },
     /// A shard's response to its part of an [`Input::Fence`].
     Fenced {
         number: u64,
