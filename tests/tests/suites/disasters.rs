@@ -1,6 +1,6 @@
 //! Measures how VMs survive host, disk and network failures. Five hosts in separate network namespaces run
-//! real guests that continuously write and verify their disks. The test prints the table used in
-//! docs/manual/high-availability.md.
+//! real guests that continuously write and verify their disks. The test prints the figures used in
+//! docs/performance.md.
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::namespaces::{Cut, isolated};
