@@ -99,7 +99,7 @@ Development:
     --quick          pack the tests' build, which is slow and has no address randomisation, into target/package/quick
   provider         build the provider for Terraform and OpenTofu, and install it for this account
   deny             check the dependencies' licences, and look for security advisories (needs the internet)
-  release [CHECK...]    run the checks of a release that have not passed yet, and write to docs/releases/ (many hours)
+  release [CHECK...]    run the checks of a release that have not passed yet, and renew docs/verification.md (many hours)
     --status         only list the checks with their results
     --again          also run those that have passed
     --ci COMMIT      record that CI has passed the check `tests` on this commit

@@ -25,7 +25,7 @@ version() {
     base=${base/-/\~} # 1.0.0-rc.1 comes before 1.0.0
     [ -e .git ] || { echo "$base"; return; }
     # ./x release rewrites its results between the checks that build a package.
-    local sources=(. ':!docs/verification.*' ':!docs/releases' ':!tests/fuzz/corpus')
+    local sources=(. ':!docs/verification.*' ':!tests/fuzz/corpus')
     git diff --quiet HEAD -- "${sources[@]}" || clean=no
     if git merge-base --is-ancestor "$tag" HEAD 2>/dev/null; then
         sign=+

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Builds what users install: `./x package` writes the Debian package, and a signed apt repository with it and the archives.
 
-# The commit of the latest release, from which the suites upgrade.
+# The commit of the latest release, from which the suites upgrade. docs/verification.md shows its results.
 readonly LAST_RELEASE=67b92471
 readonly REPOSITORY_PACKAGES="apt-utils gpg gpg-agent"
 # The name of the key that `./x package` creates for a builder who names none.

@@ -270,5 +270,5 @@ incident() {
 
 release() {
     install_packages git python3
-    exec python3 -B tests/release.py "$(target_dir)" "$(suites | cut -d '|' -f 1)" "$FUZZERS" "$@"
+    exec python3 -B tests/release.py "$(target_dir)" "$(suites | cut -d '|' -f 1)" "$FUZZERS" "$LAST_RELEASE" "$@"
 }

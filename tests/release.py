@@ -1,10 +1,12 @@
-"""Runs the checks of a release, and writes their results to docs/releases/VERSION.md. `./x release` calls this script.
+"""Runs the checks of a release, and rewrites their table in docs/verification.md. `./x release` calls this script.
 
 Each finished run is appended to docs/verification.json, so an interruption loses only the running check. A result counts
 until a later commit affects its check. A commit affects all checks, unless it changes only documents, or its message
 has a trailer such as `Affects: lab, package`, `Affects: all but seeds` or `Affects: none`.
 
-usage: release.py TARGET_DIR SUITES FUZZERS [ARGUMENTS], in the root of the tree
+The table shows the last release's result for a check, unless a newer run counts. Its last column is written by hand.
+
+usage: release.py TARGET_DIR SUITES FUZZERS LAST_RELEASE [ARGUMENTS], in the root of the tree
 """
 import argparse
 import fcntl
@@ -18,9 +20,9 @@ import sys
 import time
 from pathlib import Path
 
-PAGES = Path("docs/releases")
+PAGE = Path("docs/verification.md")
 RUNS = Path("docs/verification.json")
-MARK = "<!-- ./x release writes the rest of this page. -->\n"
+MARK = "<!-- ./x release rewrites the rest of this section, and keeps the last column. -->\n"
 # All paths except the documents, and the corpus that the fuzzers renew.
 CODE = [".", ":!*.md", ":!docs/*.png", f":!{RUNS}", ":!tests/fuzz/corpus/*.tar.gz"]
 PROGRESS_SECONDS = 60
@@ -31,7 +33,7 @@ CI = "the machine of CI"
 SEARCHES = {"seeds": 3 * 3600, "histories": 3600}
 # The patterns of a search's totals: its plays, those that failed, and its processor seconds.
 TOTALS = r"(\d+) (?:runs,|histories have)", r"(\d+) (?:have )?failed", r"(\d+) processor seconds"
-# The lines of a log that the page repeats.
+# The lines of a log that the record of its run keeps.
 FIGURE = re.compile(
     r"^(?:.*\bfigure: | {6}(?=\S.*  ok$)|(?=(?:ok|over) .*\(goal |\d+ (?:passed,|runs,|steps passed|histories have)|#\d+\s+DONE|FAILED seed|Repeat it with: |x: |lab: ))(.*)", re.M
 )
@@ -62,18 +64,18 @@ def head():
 
 
 @functools.cache
-def changes(old, new):
-    """Returns the commits that differ and change code: the hash, the subject, and the text of the trailer."""
-    layout = "--format=%h%x00%s%x00%(trailers:key=Affects,valueonly,unfold,separator=%x2C)"
-    rows = (line.split("\0") for line in git("log", "--reverse", "--abbrev=9", layout, f"{old}...{new}", "--", *CODE).splitlines())
-    return [(commit, subject, names or "all") for commit, subject, names in rows]
+def trailers(old: str, new: str) -> list[str]:
+    """Returns the text of the trailer of each commit that differs and changes code."""
+    layout = "--format=%h %(trailers:key=Affects,valueonly,unfold,separator=%x2C)"
+    lines = git("log", layout, f"{old}...{new}", "--", *CODE).splitlines()
+    return [line.partition(" ")[2] or "all" for line in lines]
 
 
 class Results:
-    """The recorded runs, judged for the commit that is checked out."""
+    """The recorded runs, judged for one commit."""
 
-    def __init__(self, checks):
-        self.checks, self.head = checks, head()
+    def __init__(self, checks, commit):
+        self.checks, self.commit = checks, commit
         self.runs = json.loads(RUNS.read_text()) if RUNS.exists() else []
 
     def affected(self, trailer):
@@ -85,7 +87,7 @@ class Results:
 
     def current(self, check):
         runs = (run for run in self.runs if run["check"] == check)
-        return [run for run in runs if not any(check in self.affected(names) for *_, names in changes(run["commit"], self.head))]
+        return [run for run in runs if not any(check in self.affected(names) for names in trailers(run["commit"], self.commit))]
 
     def totals(self, search):
         """Returns the sums of `TOTALS` over the runs of a search. The last figure of a run includes its earlier ones."""
@@ -119,35 +121,19 @@ class Results:
         verdict = self.verdict(check)
         return "passed, shortened" if verdict == "passed" and not self.has_passed_in_full(check, self.current(check)) else verdict
 
-    def page(self):
-        table, figures, counted = [], [], []
-        for check in self.checks:
-            runs, verdict = self.current(check)[0 if check in SEARCHES else -1:], self.verdict(check)
-            counted += runs
-            commits = ", ".join(dict.fromkeys(run["commit"] for run in runs))
-            minutes = f"{sum(run['seconds'] for run in runs) / 60:.0f}" if runs and runs[-1]["machine"] != CI else ""
-            failures = sum(run["check"] == check and not run["passed"] for run in self.runs) or ""
-            shown = self.describe(check) if verdict == "passed" else f"**{verdict}**"
-            command = runs[-1]["command"] if runs else " ".join(self.checks[check])
-            table.append(f"| {check} | `./x {command}` | {shown} | {commits} | {minutes} | {failures} |")
-            lines = runs[-1]["figures"] if runs else []
-            if check in SEARCHES and runs:
-                total, failed, seconds = self.totals(check)
-                lines = [f"{total} {check}, {failed} failed, in {seconds // 60} of {SEARCHES[check] // 60} processor minutes"]
-            if lines:
-                figures += ["", f"### {check}", "", *(f"    {line}" for line in lines)]
-        passed = sum(self.verdict(check) == "passed" for check in self.checks)
-        text = ["", "## Results", "", f"{passed} of {len(self.checks)} checks have passed.", ""]
-        text += ["| check | command | result | commit | minutes | failed runs so far |", "| --- " * 6 + "|", *table]
-        if counted:
-            text += ["", "The checks ran on:", "", *sorted({f"- {run['machine']}" for run in counted})]
-            text += self.later_commits(min(counted, key=lambda run: run["began"])["commit"])
-            text += ["", "## Figures", *figures]
-        return "\n".join(text) + "\n"
+    def cell(self, check: str) -> str:
+        """Returns the result as the table shows it: with the extent of a search, or of a shortened run."""
+        verdict = self.verdict(check)
+        shown = verdict if verdict == "passed" else f"**{verdict}**"
+        runs = self.current(check)
 
-    def later_commits(self, first):
-        rows = [f"| {commit} | {subject} | {names} |" for commit, subject, names in changes(first, self.head)]
-        return rows and ["", f"## Changes after {first}", "", "| commit | change | checks that must run after it |", "| --- " * 3 + "|", *rows]
+        if check in SEARCHES and runs:
+            total, failed, seconds = self.totals(check)
+            return f"{shown}: {total:,} {check} in {seconds // 60} processor minutes, of which {failed} failed at first"
+        if verdict == "passed" and not self.has_passed_in_full(check, runs):
+            options = runs[-1]["command"].removeprefix(" ".join(self.checks[check])).strip()
+            return f"passed with only `{options}`"
+        return shown
 
 
 def replace(path, text):
@@ -159,25 +145,45 @@ def replace(path, text):
     temporary.replace(path)
 
 
-def write_page(results):
-    """Renews the page of the release, and keeps the text above its mark."""
-    # Cargo.toml keeps its version after a release, so later runs would overwrite that release's results.
-    version = re.search(r"^## (\S+)", Path("CHANGELOG.md").read_text(), re.M)[1]
-    page = PAGES / f"{version.lower()}.md"
-    preface = page.read_text().partition(MARK)[0] if page.exists() else "# The checks of this release\n\n"
-
-    PAGES.mkdir(exist_ok=True)
-    replace(page, preface + MARK + results.page())
+def version_in(changelog: str) -> str:
+    """Returns the name of the first section. Cargo.toml would not do, because it keeps its version after a release."""
+    return re.findall(r"^## (\S+)", changelog, re.M)[0]
 
 
-def record(checks, folder, runs):
+def write_page(results: Results, last_release: str) -> None:
+    """Rewrites the text between the page's mark and the next heading, and keeps each check's limit."""
+    before, mark, rest = PAGE.read_text().partition(MARK)
+    if not mark:
+        fail(f"{PAGE} lacks the line {MARK.strip()}")
+    table, heading, after = rest.partition("\n## ")
+    limits = dict(re.findall(r"^\| `([\w-]+)` \|[^|]*\|[^|]*\|(.*)\|", table, re.M))
+
+    released = Results(results.checks, last_release)
+    released_version = version_in(git("show", f"{last_release}:CHANGELOG.md"))
+    next_version = version_in(Path("CHANGELOG.md").read_text())
+
+    lines = ["", "| check | version | result | limit |", "| --- | --- | --- | --- |"]
+    machines = set()
+    for check in results.checks:
+        old_runs = released.current(check)
+        is_released = old_runs and all(run in old_runs for run in results.current(check))
+        shown, version = (released, released_version) if is_released else (results, next_version)
+        lines.append(f"| `{check}` | {version} | {shown.cell(check)} |{limits.get(check, ' ')}|")
+        machines |= {run["machine"] for run in shown.current(check)}
+    if machines:
+        lines += ["", f"The checks ran on {'; '.join(sorted(machines))}."]
+
+    replace(PAGE, before + mark + "\n".join(lines) + "\n" + heading + after)
+
+
+def record(checks, folder, last_release, runs):
     """Adds these runs, and renews the page. Several processes may do so at once."""
     with (folder / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        results = Results(checks)
+        results = Results(checks, head())
         results.runs += runs
         replace(RUNS, json.dumps(results.runs, indent=1) + "\n")
-        write_page(results)
+        write_page(results, last_release)
     return results
 
 
@@ -231,13 +237,14 @@ def run_in_ci(arguments, commit):
 
 def main():
     target, suites, fuzzers = Path(sys.argv[1]), sys.argv[2].split(), sys.argv[3].split()
+    last_release = sys.argv[4]
     parser = argparse.ArgumentParser(add_help=False)
     parser.error = lambda message: fail(f"release: {message}; ./x help shows what it takes", 2)
     parser.add_argument("names", nargs="*")
     parser.add_argument("--status", action="store_true")
     parser.add_argument("--again", action="store_true")
     parser.add_argument("--ci")
-    words = sys.argv[4:]
+    words = sys.argv[5:]
     end = words.index("--") if "--" in words else len(words)
     given, options = parser.parse_intermixed_args(words[:end]), words[end + 1:]
     if options and (len(given.names) != 1 or not SHORTENING.fullmatch(" ".join(options))):
@@ -247,13 +254,13 @@ def main():
         fail(f"there is no check '{name}'; the checks are {', '.join(checks)}", 2)
     folder.mkdir(parents=True, exist_ok=True)
     names = given.names or checks
-    results = record(checks, folder, [run_in_ci(checks["tests"], given.ci)] if given.ci else [])
+    results = record(checks, folder, last_release, [run_in_ci(checks["tests"], given.ci)] if given.ci else [])
     if options and not results.has_passed_in_full(given.names[0], results.runs):
         fail(f"{given.names[0]} has never passed in full, so it cannot be shortened", 2)
     for check in [] if given.status or given.ci else names:
         is_due = results.verdict(check) != "passed" or given.again
         while is_due:
-            results = record(checks, folder, [run_check(check, checks[check], options, folder)])
+            results = record(checks, folder, last_release, [run_check(check, checks[check], options, folder)])
             is_due = results.verdict(check) == "unfinished"
     for check in names:
         print(f"{check:14}{results.describe(check)}")
