@@ -42,7 +42,7 @@ changelog() {
             end(); date = now; of = version
             if ($2 != "Unreleased") {
                 of = $2; gsub(/[][]/, "", of)
-                if ($4 != "") { "LC_ALL=C date -uR -d " $4 | getline date }
+                if ($4 != "") { ("LC_ALL=C date -uR -d " $4) | getline date }
             }
             next
         }

@@ -60,7 +60,8 @@ fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it(
         // A shortened run counts, but neither it nor CI makes up for a failure.
         (fix("Affects: incident") + "; release incident -- --minutes 1", "", true),
         (
-            fix("Affects: tests") + "; FAILS=test release || release --ci HEAD || release tests -- --minutes 1 || :",
+            fix("Affects: tests")
+                + "; FAILS=test release || release --ci HEAD || release tests -- --minutes 1 || :",
             "test",
             true,
         ),
