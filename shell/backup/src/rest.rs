@@ -9,8 +9,10 @@ use std::os::fd::AsRawFd;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use holdfast_backup_core::{Error, ErrorKind, Result, Target};
+use holdfast_types::text::quote_server;
 use http::{Method, StatusCode};
 use rustic_core::Id;
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -29,6 +31,8 @@ pub(crate) struct Rest {
     url: String,
     /// The options of all requests. Curl inherits the file.
     options: File,
+    /// The texts that an error must not repeat from a server's answer.
+    secrets: Vec<String>,
 }
 
 impl Rest {
@@ -37,9 +41,11 @@ impl Rest {
         options += "connect-timeout = 15\nspeed-time = 120\nwrite-out = \"%{http_code}\"\n";
         options.extend(target.options.bytes_per_second.map(|rate| format!("limit-rate = {rate}\n")));
         let credential = |name| target.credentials.get(name).filter(|text| !text.contains(char::is_control));
+        let mut secrets = Vec::new();
         match (CREDENTIALS.map(credential), target.credentials.len()) {
             (_, 0) => {}
             ([Some(user), Some(password)], 2) => {
+                secrets = vec![password.clone(), BASE64_STANDARD.encode(format!("{user}:{password}"))];
                 let login = format!("{user}:{password}").replace('\\', "\\\\").replace('"', "\\\"");
                 options += &format!("user = \"{login}\"\n");
             }
@@ -52,7 +58,7 @@ impl Rest {
         let options = anonymous_file(&[options.into()], MemfdFlags::empty()).map_err(|cause| {
             Error::new(ErrorKind::Storage, format!("cannot prepare curl for rest:{url}: {cause}"))
         })?;
-        Ok(Self { url, options })
+        Ok(Self { url, options, secrets })
     }
 
     /// Sends a request, and repeats it unless the server has refused it. Returns `None` for "not found".
@@ -68,16 +74,24 @@ impl Rest {
             let cause = match self.exchange(method, path, range, body) {
                 Ok((status, body)) if status.is_success() => return Ok(Some(body)),
                 Ok((StatusCode::NOT_FOUND, _)) => return Ok(None),
-                Ok((status, _)) if !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS => {
-                    break status.to_string();
+                Ok((status, body))
+                    if !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS =>
+                {
+                    break self.refusal(status, &body);
                 }
-                Ok((status, _)) => status.to_string(),
+                Ok((status, body)) => self.refusal(status, &body),
                 Err(cause) => cause.to_string(),
             };
             let Some(pause) = pauses.next() else { break cause };
             std::thread::sleep(pause);
         };
         Err(self.failure(method, path, &cause))
+    }
+
+    /// Returns the status of a failed request, and the server's reason if it says more than the status.
+    fn refusal(&self, status: StatusCode, body: &[u8]) -> String {
+        let said = quote_server(&String::from_utf8_lossy(body), &self.secrets);
+        if status.to_string().contains(&said) { status.to_string() } else { format!("{status}: {said}") }
     }
 
     /// Works like [`Self::call`], but "not found" is a failure.
@@ -230,4 +244,37 @@ pub(crate) fn parse_list(location: &str, body: &[u8]) -> Result<Vec<(Id, u32)>> 
 fn anonymous_file(content: &[Bytes], flags: MemfdFlags) -> io::Result<File> {
     let mut file = File::from(memfd_create("curl", flags)?);
     content.iter().try_for_each(|piece| file.write_all(piece)).map(|()| file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead, BufReader};
+    use std::net::TcpListener;
+
+    #[test]
+    fn a_refusal_has_the_servers_reason_without_the_login() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let mut head = BufReader::new(&stream).lines().map_while(io::Result::ok);
+            let login = head.find(|line| line.starts_with("Authorization")).unwrap();
+            head.find(String::is_empty);
+            write!(stream, "HTTP/1.0 403 No\r\n\r\nQuota used up\n{login}").unwrap();
+        });
+
+        let credentials = CREDENTIALS.map(|name| (name.to_owned(), "hunter2".to_owned())).into();
+        let target = Target {
+            location: format!("rest:{url}"),
+            password: String::new(),
+            credentials,
+            repository: None,
+            options: Default::default(),
+            cache: None,
+        };
+        let rest = Rest::new(&target, url).unwrap();
+        let message = rest.create().unwrap_err().message;
+        assert!(message.contains("403 Forbidden: Quota used up Authorization: Basic (hidden);"), "{message}");
+    }
 }
