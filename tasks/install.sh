@@ -8,7 +8,7 @@ readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fi
 readonly VM_PACKAGES="qemu-system-x86 ovmf swtpm syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
 readonly TEST_PACKAGES="genisoimage libiscsi-dev fuse3 systemd iproute2 nftables openssl ethtool procps libxml2-utils cron python3 faketime"
-readonly SCENARIO_PACKAGES="cryptsetup-bin fdisk systemd-container openvswitch-switch isolinux python3-aiosmtpd python3-venv prometheus restic rclone openssh-server ansible-core sudo"
+readonly SCENARIO_PACKAGES="cryptsetup-bin fdisk systemd-container openvswitch-switch isolinux python3-aiosmtpd python3-venv prometheus prometheus-alertmanager restic rclone openssh-server ansible-core sudo"
 readonly INCIDENT_PACKAGES="qemu-utils libiscsi-dev fuse3 e2fsprogs iproute2 nftables ethtool openvswitch-switch procps cron"
 readonly LAB_PACKAGES="python3 qemu-utils iproute2 openssh-client dnsmasq-base e2fsprogs fdisk faketime"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
@@ -128,6 +128,20 @@ install_s3_server() {
     if command -v weed >/dev/null || ! command -v micromamba >/dev/null; then return 0; fi
     say "Installing SeaweedFS"
     micromamba create -q -y -p "$at" --override-channels -c conda-forge seaweedfs >/dev/null || say "SeaweedFS could not be installed"
+}
+
+# Unpacks Postfix for the tests of mail. Installing it would remove the machine's own mail server, and take over sendmail.
+unpack_postfix() {
+    local at; at=$(target_dir)/postfix
+    if [ ! -e "$at/libraries" ]; then
+        say "Unpacking Postfix"
+        rm -rf "$at" && mkdir -p "$at"
+        is_available postfix && (cd "$at" && apt-get download -q postfix >/dev/null 2>&1 && dpkg-deb -x postfix_*.deb .) ||
+            fail "Postfix could not be unpacked; try: apt-get download postfix"
+        dpkg-deb -f "$at"/postfix_*.deb Depends | grep -o '\blib[^ ,]*' >"$at/libraries"
+    fi
+    # shellcheck disable=SC2046 # a list of words
+    install_packages $(cat "$at/libraries")
 }
 
 # Provides openapi-python-client, whose client a test runs against a cluster.

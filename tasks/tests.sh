@@ -17,6 +17,7 @@ prepare_all_tests() {
     install_all_packages
     install_packages "${@:2}"
     install_s3_server "$1"
+    unpack_postfix
     install_client_generator
     install_login_provider
     [ "${command_line[1]:-}" != --all ] || install_ansible

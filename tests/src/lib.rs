@@ -21,6 +21,7 @@ pub mod nbd;
 pub mod ovs;
 pub mod pattern;
 pub mod post;
+pub mod postfix;
 pub mod powered;
 pub mod preload;
 pub mod process;
