@@ -51,9 +51,10 @@ fn free_port(ip: &str) -> u16 {
     listener.local_addr().expect("it listens").port()
 }
 
-/// A web server that accepts and records every POST request.
+/// A web server that records every POST request, and accepts it unless it was given another answer.
 pub struct WebServer {
     address: String,
+    answer: Arc<Mutex<String>>,
     posts: Arc<Mutex<Vec<Post>>>,
 }
 
@@ -71,6 +72,8 @@ impl WebServer {
     pub fn start(ip: &str) -> Self {
         let posts = Arc::<Mutex<Vec<Post>>>::default();
         let kept = posts.clone();
+        let answer = Arc::new(Mutex::new(response("200 OK", "")));
+        let given = answer.clone();
         let ip = ip.to_owned();
         let (tell, told) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
@@ -78,11 +81,21 @@ impl WebServer {
                 TcpListener::bind((crate::namespaces::enter(&ip), 0)).expect("the address is ours");
             tell.send(listener.local_addr().expect("it listens").to_string()).expect("somebody waits for it");
             for stream in listener.incoming().flatten() {
-                let post = receive_post(stream);
-                kept.lock().expect("nobody panics with it").extend(post);
+                let Some(post) = receive_post(&stream) else { continue };
+                kept.lock().expect("nobody panics with it").push(post);
+                // The client may be gone; ignore the error.
+                let _ = (&stream).write_all(given.lock().expect("nobody panics with it").as_bytes());
             }
         });
-        Self { address: told.recv().expect("it listens"), posts }
+        Self { address: told.recv().expect("it listens"), answer, posts }
+    }
+    /// Sets the answer to further requests. `head` is the status, and perhaps headers.
+    pub fn answer(&self, head: &str, body: &str) {
+        *self.answer.lock().expect("nobody panics with it") = response(head, body);
+    }
+    /// Forgets the received requests, such as the test message for a new target.
+    pub fn clear(&self) {
+        self.posts.lock().expect("nobody panics with it").clear();
     }
     /// Returns the server's `http://` URL.
     pub fn url(&self) -> String {
@@ -94,8 +107,12 @@ impl WebServer {
     }
 }
 
-fn receive_post(mut stream: TcpStream) -> Option<Post> {
-    let mut reader = BufReader::new(stream.try_clone().ok()?);
+fn response(head: &str, body: &str) -> String {
+    format!("HTTP/1.1 {head}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len())
+}
+
+fn receive_post(stream: &TcpStream) -> Option<Post> {
+    let mut reader = BufReader::new(stream);
     let mut first = String::new();
     let mut head = String::new();
     reader.read_line(&mut first).ok()?;
@@ -110,7 +127,6 @@ fn receive_post(mut stream: TcpStream) -> Option<Post> {
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.trim().parse().ok())?;
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
-    stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").ok()?;
     let path = first.split(' ').nth(1)?.to_owned();
     Some(Post { path, head, body: String::from_utf8(body).ok()? })
 }

@@ -1,11 +1,12 @@
 // The actions on alarms and their notification targets.
 import type { Action, Creation } from "../shared/action.js";
-import { type Field, openDialog } from "../shared/dialog.js";
+import { type Field, openDialog, warn } from "../shared/dialog.js";
 import { Text } from "../shared/parts.js";
 import { go } from "../shared/place.js";
 import { DEFAULTS } from "../shared/rules.js";
 import type { Alarm } from "../shared/store.js";
 import { all, may } from "../shared/store.js";
+import type { AlarmTarget } from "../shared/types.js";
 import { withNumbers } from "./shared.js";
 
 const vmOf = ({ subject: { type, id } }: Alarm) =>
@@ -33,6 +34,12 @@ export const alarmActions: Action<Alarm>[] = [
   { label: "Diagnose", role: "admin", run: (alarm) => go(`/diagnosis?at=${alarm.since_ms}`), fits: (alarm) => alarm.since_ms != null },
 ];
 
+/** Returns the notification for a saved target. If its test has failed, shows a warning instead, which stays on the page. */
+export function savedTarget({ test }: AlarmTarget, saved: string) {
+  if (test?.reason) return warn([`${saved}.`, `Its test notification failed: ${test.reason}`]);
+  return test ? `${saved}. It accepted a test notification.` : saved;
+}
+
 /** Builds the action that adds an alarm target of the given kind. */
 const target = (kind: string, label: string, fields: Field[]): Creation => ({
   type: "target", label, role: "admin",
@@ -45,6 +52,7 @@ const target = (kind: string, label: string, fields: Field[]): Creation => ({
       ],
       verb: "Add",
       request: ({ name, min_severity, ...via }) => ["POST", "/alarm-targets", { name, via: { [kind]: via }, min_severity }],
+      done: (added: AlarmTarget) => savedTarget(added, `Target ${added.name} is added`),
     }),
 });
 

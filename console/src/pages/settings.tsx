@@ -1,5 +1,6 @@
 // The settings page: notification targets, the certificate, trust, access and the user's own account.
 import type { FunctionComponent } from "preact";
+import { savedTarget } from "../actions/alarms.js";
 import { Creations } from "../shared/action.js";
 import { useAnswer } from "../shared/answer.js";
 import { callApi, objectPath } from "../shared/api.js";
@@ -54,13 +55,13 @@ const editTarget = (target: AlarmTarget) =>
     request: (values) => ["PATCH", path(target), values, target],
     done: (saved: AlarmTarget) => {
       const removed = target.recipients?.filter((address) => !saved.recipients?.includes(address)).join(", ");
-      return `Target ${target.name} is saved${removed ? `, and no longer sends to ${removed}` : ""}`;
+      return savedTarget(saved, `Target ${target.name} is saved${removed ? `, and no longer sends to ${removed}` : ""}`);
     },
   });
 
 function Targets() {
   const targets = useAnswer<{ items: AlarmTarget[] }>("/alarm-targets").is?.items ?? [];
-  const test = (target: AlarmTarget) => void callApi("POST", `${path(target)}/test`).then(() => note(`Sent a test notification to ${target.name}`), showError);
+  const test = (target: AlarmTarget) => void callApi("POST", `${path(target)}/test`).then(() => note(`Target ${target.name} accepted a test notification`), showError);
   return (
     <Table title="Notification targets" rows={targets} id={(target) => target.name} sort="name" tools={<Creations of="target" />}
       empty="No targets yet, so no notifications are sent."

@@ -48,6 +48,17 @@ pub struct Message {
 }
 
 impl Message {
+    pub fn test() -> Message {
+        Message { kind: MessageKind::Test, alarms: Vec::new(), effects: Vec::new() }
+    }
+
+    /// Returns the IDs of the alarms that are still due in `book` just as this late message reports them. Unless its delivery
+    /// is recorded for them, they are sent again.
+    pub fn still_due(&self, book: &AlarmRegistry, now: UnixSeconds) -> Vec<u64> {
+        let due = due_messages(book, now).into_iter().flat_map(|message| message.alarms);
+        due.filter(|alarm| self.alarms.contains(alarm)).map(|alarm| alarm.id).collect()
+    }
+
     /// Drops the alarms that `newer` also reports, so that a retry of this message does not contradict `newer`. Returns
     /// false if no alarm is left.
     pub fn yield_to(&mut self, newer: &Message) -> bool {
@@ -491,7 +502,9 @@ mod tests {
         raise(&mut book, 100, &[problem(Code::HostDown, "2"), problem(Code::HostDown, "3")]);
         let mut late = due_messages(&book, UnixSeconds(110)).remove(0);
         assert_eq!(late.missed_end(&book), None);
+        assert_eq!(late.still_due(&book, UnixSeconds(150)), [1, 2]);
         end(&mut book, 200);
+        assert!(late.still_due(&book, UnixSeconds(250)).is_empty());
         let mut ended = late.missed_end(&book).unwrap();
         assert_eq!((ended.kind, ended.missed_end(&book)), (MessageKind::Ended, None));
         assert!(!late.yield_to(&ended));

@@ -140,7 +140,7 @@ pub enum DeliveryMethod {
         /// SMTP user name. Empty if the server needs no authentication.
         user: String,
         password: String,
-        /// Sender address.
+        /// Sender address. From format 56 on, it may have a display name, as [`crate::Mailbox`] writes it.
         from: String,
         /// Recipient addresses.
         to: Vec<String>,

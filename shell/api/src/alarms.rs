@@ -102,6 +102,23 @@ pub struct AlarmTarget {
     pub recipients: Vec<String>,
     /// Minimum severity of the alarms sent to this target.
     pub min_severity: Severity,
+    /// Result of the test message. Only the answer to a request that adds the target, or changes more than its severity,
+    /// has one. A dry run has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub test: Option<AlarmTargetTest>,
+}
+
+/// The result of a test message. After a failure, the target stays, the message is retried, and the alarm
+/// `notifications-failing` is raised.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AlarmTargetTest {
+    /// True if the server has accepted the message, for all recipients.
+    pub accepted: bool,
+    /// The cause of a failure, with the server's own words.
+    pub reason: Option<String>,
+    /// The recipients whom a mail server has refused, while it has accepted the others.
+    #[serde(default)]
+    pub refused_recipients: Vec<String>,
 }
 
 /// Delivery method for alarm notifications.
@@ -110,7 +127,8 @@ pub struct AlarmTarget {
 pub enum Via {
     /// Delivery by e-mail.
     Mail {
-        /// Mail server: `smtp://HOST:PORT`, or `smtps://HOST:PORT` for implicit TLS.
+        /// Mail server: `smtp://HOST:PORT`, or `smtps://HOST:PORT` for implicit TLS. A path gives the name with which the
+        /// hosts greet the server.
         server: String,
         /// User name, if the server requires authentication. The password is sent only over TLS.
         #[serde(default)]
@@ -118,9 +136,9 @@ pub enum Via {
         /// The user's password.
         #[serde(default)]
         password: String,
-        /// Sender address.
+        /// Sender address, with or without a display name.
         from: String,
-        /// Recipient addresses.
+        /// Recipient addresses. An entry may be a list with commas or semicolons. Display names are dropped.
         to: Vec<String>,
     },
     /// Delivery by HTTP POST with the JSON body `{about, cluster, host, alarms: [Alarm], effects: [Alarm]}`.
@@ -213,7 +231,7 @@ pub const ALARM_TARGETS: Endpoint<(), ListQuery, Empty, List<AlarmTarget>> =
 pub const ALARM_TARGET: Endpoint<String, Empty, Empty, AlarmTarget> =
     Endpoint::get("/v1/alarm-targets/{target}", "Get an alarm target");
 pub const ADD_ALARM_TARGET: Endpoint<(), Empty, AddAlarmTarget, AlarmTarget> =
-    Endpoint::post("/v1/alarm-targets", Role::Admin, "Add an alarm target").harmless();
+    Endpoint::post("/v1/alarm-targets", Role::Admin, "Add an alarm target, and test it").harmless();
 pub const CHANGE_ALARM_TARGET: Endpoint<String, Empty, ChangeAlarmTarget, AlarmTarget> =
     Endpoint::patch("/v1/alarm-targets/{target}", Role::Admin, "Change an alarm target").harmless();
 pub const DELETE_ALARM_TARGET: Endpoint<String, Empty, Empty, Empty> =

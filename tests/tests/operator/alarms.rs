@@ -1,11 +1,14 @@
-//! Tests alarm delivery with real faults, a third-party mail server and a webhook.
+//! Tests alarm delivery with real faults, third-party mail servers, an Alertmanager and a webhook.
 
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::command::{output_of, run};
 use holdfast_tests::namespaces::isolated;
 use holdfast_tests::post::{MailServer, WebServer};
-use holdfast_tests::process::ChildGuard;
+use holdfast_tests::postfix::{self, Postfix};
+use holdfast_tests::process::{ChildGuard, binary};
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{until, wait_for};
+use serde_json::{Value, json};
 use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
@@ -15,7 +18,7 @@ use std::time::Duration;
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// The leader dies and returns. A mail server, a webhook and an Alertmanager must each learn of both events. The first
-/// mail is the test message, the second the alarm, and the third its resolution. The flag of `count_host_down_alerts`
+/// mail is the new target's test, the second the alarm, and the third its resolution. The flag of `count_host_down_alerts`
 /// selects resolved alerts.
 #[test]
 fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
@@ -81,7 +84,7 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
     assert!(ended.as_array().is_some_and(|all| all.iter().any(has_ended)), "{ended}");
 }
 
-/// Adds a mail target, a signed webhook and an Alertmanager, and sends a test message.
+/// Adds a mail target, a signed webhook and an Alertmanager. Each gets a test message.
 fn add_and_test_targets(cluster: &Cluster, mail: &MailServer, web: &WebServer) {
     let said = cluster.refused(1, &["alarm", "target", "test"]);
     assert!(said.contains("there are no notification targets"), "{said}");
@@ -121,7 +124,6 @@ fn add_and_test_targets(cluster: &Cluster, mail: &MailServer, web: &WebServer) {
     );
     cluster.cli(2, &["alarm", "target", "add", "prometheus", "--alertmanager", &hook]);
 
-    cluster.cli(3, &["alarm", "target", "test"]);
     assert_eq!(mail.subjects().len(), 1);
     assert!(mail.subjects()[0].contains("This is a test"), "{:?}", mail.subjects());
     let test = &web.posts()[0];
@@ -163,4 +165,124 @@ fn no_mail_goes_to_an_smtps_server_with_an_unknown_certificate() {
         let said = cluster.refused(1, &["alarm", "target", "test"]);
         assert!(said.contains("certificate"), "{said}");
     });
+}
+
+/// A colleague has left, and the mail server no longer knows the address. The targets are added on a host that does not
+/// lead, so the leader must learn of the failed test.
+#[test]
+fn a_message_counts_as_delivered_only_where_it_has_arrived() {
+    isolated(|| {
+        let cluster = Cluster::start(3);
+        let host = cluster.leader() % 3 + 1;
+        let postfix = Postfix::start(&["anna", "bob"]);
+        let _alertmanager = start_alertmanager(&cluster);
+
+        let sender = "Holdfast B\u{fc}ro <holdfast@example.org>";
+        let to = "Doe, Anna <anna@example.org>; gone@example.org, bob@example.org";
+        let add = ["alarm", "target", "add", "night", "--mail", postfix::URL, "--from", sender, "--to", to];
+        let test = cluster.json(host, &add)["test"].clone();
+        assert_eq!(test["refused_recipients"], json!(["gone@example.org"]), "{test}");
+        assert!(test["accepted"] == false && test["reason"].to_string().contains("User unknown"), "{test}");
+
+        let url = format!("{ALERTMANAGER}/?key=abc");
+        let said = cluster.cli(host, &["alarm", "target", "add", "prometheus", "--alertmanager", &url]);
+        assert!(said.contains("accepted a test") && alerts().contains("Holdfast test"), "{said}");
+
+        // An unchanged target and a dry run send nothing.
+        let same =
+            ["alarm", "target", "set", "night", "--from", sender, "--to", to, "--min-severity", "info"];
+        assert_eq!(cluster.json(host, &same)["test"], Value::Null);
+        let mail =
+            json!({"server": postfix::URL, "from": sender, "to": ["anna@example.org; bob@example.org"]});
+        let dry = json!({"name": "dry", "via": {"mail": mail}});
+        let dry = cluster.post(host, "/v1/alarm-targets?dry_run=true", &dry).expect("it is valid");
+        assert_eq!(dry["recipients"], json!(["anna@example.org", "bob@example.org"]));
+
+        // The alarm reaches the others. Its retry goes to the refused recipient alone.
+        cluster.wait_alarm(host, "notifications-failing", "refused gone@example.org (550 5.1.1");
+        until("the Alertmanager has the alarm", LIMIT, || alerts().contains("gone@example.org"));
+        let count_retries = || postfix.log().matches(" rcpt=0/1 ").count();
+        let retries = count_retries();
+        until("a retry is refused", LIMIT, || count_retries() > retries);
+        for user in ["anna", "bob"] {
+            for words in ["This is a test", "warning: cannot notify"] {
+                until("the mail is in the mailbox", LIMIT, || !postfix.mails(user, words).is_empty());
+                assert_eq!(postfix.mails(user, words).len(), 1, "{user}: {words}");
+            }
+        }
+
+        let said = cluster.cli(host, &["alarm", "target", "set", "night", "--remove-to", "gone@example.org"]);
+        assert!(said.contains("accepted a test"), "{said}");
+        until("the problem is over", LIMIT, || !is_failing(&cluster));
+
+        refusals_over_http_are_failures(&cluster, host);
+        wrong_addresses_are_named(&cluster, host);
+    });
+}
+
+const ALERTMANAGER: &str = "http://127.0.0.1:9093";
+
+fn start_alertmanager(cluster: &Cluster) -> ChildGuard {
+    let settings = "{route: {receiver: nobody}, receivers: [{name: nobody}]}";
+    std::fs::write(cluster.folder().join("alertmanager.yml"), settings).expect("the folder exists");
+
+    let mut program = Command::new("prometheus-alertmanager");
+    program.args(["--config.file=alertmanager.yml", "--storage.path=alerts", "--cluster.listen-address="]);
+    program.arg("--web.listen-address=127.0.0.1:9093").current_dir(cluster.folder());
+    let server = ChildGuard::spawn_quiet(&mut program);
+    until("the Alertmanager answers", LIMIT, || alerts().trim() == "[]");
+    server
+}
+
+fn alerts() -> String {
+    run("curl", &["-s", "--noproxy", "*", &format!("{ALERTMANAGER}/api/v2/alerts")]).unwrap_or_default()
+}
+
+fn is_failing(cluster: &Cluster) -> bool {
+    cluster.json(cluster.leader(), &["status"])["problems"].to_string().contains("notifications-failing")
+}
+
+/// Adds a target of each kind whose server does not take the message. The command succeeds, and says why the test failed.
+fn refusals_over_http_are_failures(cluster: &Cluster, host: usize) {
+    let web = WebServer::start("127.0.0.1");
+    let url = format!("{}/hooks/s3cr3t-key", web.url());
+    let program = binary().to_string_lossy();
+    let dir = cluster.dir(host).to_string_lossy();
+
+    let moved = "301 Moved\r\nLocation: https://127.0.0.1:1/hooks/s3cr3t-key";
+    let long = format!("No hook at /hooks/s3cr3t-key {}", "x".repeat(1 << 20));
+    for (kind, head, body, reason) in [
+        ("webhook", moved, "", "answered 301, a redirect to https://127.0.0.1:1;"),
+        ("alertmanager", "404 Not Found", long.as_str(), "answered 404: No hook at (hidden) xxx"),
+        ("chat", "200 OK", r#"{"success":false,"error":"no room"}"#, "no room"),
+    ] {
+        web.answer(head, body);
+        let added =
+            output_of(&program, &["alarm", "target", "add", kind, &format!("--{kind}"), &url, "--dir", &dir]);
+        let warning = String::from_utf8_lossy(&added.stderr);
+        assert!(added.status.success() && warning.contains(reason) && warning.len() < 500, "{warning}");
+    }
+
+    let said = cluster.refused(host, &["alarm", "target", "test"]);
+    assert_eq!(said.matches("no room").count(), 2, "only a webhook may answer anything: {said}");
+    assert!(is_failing(cluster));
+
+    web.answer("200 OK", "ok");
+    cluster.cli(host, &["alarm", "target", "test"]);
+    until("the targets work again", LIMIT, || !is_failing(cluster));
+
+    let logs =
+        String::from_iter((1..=3).map(|n| std::fs::read_to_string(cluster.log(n)).expect("it exists")));
+    assert!(!logs.contains("s3cr3t") && !cluster.cli(host, &["alarm", "ls", "--all"]).contains("s3cr3t"));
+}
+
+fn wrong_addresses_are_named(cluster: &Cluster, host: usize) {
+    for (option, value, wrong) in [
+        ("--from", "Holdfast", "--from: \"Holdfast\" is not"),
+        ("--to", "anna@example.org; bob", "\"bob\" is not"),
+        ("--add-to", "anna@example.org bob@example.org", "for '--add-to"),
+    ] {
+        let said = cluster.refused(host, &["alarm", "target", "set", "night", option, value]);
+        assert!(said.contains(wrong), "{said}");
+    }
 }

@@ -129,7 +129,11 @@ fn each_request_is_logged_once_without_its_secrets(cluster: &Cluster, admin: &Cl
     // The client leaves while its handler waits for a receiver that never answers.
     let receiver = std::net::TcpListener::bind((cluster.address(1), 0)).expect("a port");
     let url = format!("http://{}/", receiver.local_addr().expect("an address"));
-    cluster.cli(1, &["alarm", "target", "add", "mute", "--webhook", &url, "--min-severity", "critical"]);
+    std::thread::scope(|scope| {
+        // The test of the new target is dropped at once.
+        scope.spawn(|| drop(receiver.accept()));
+        cluster.cli(1, &["alarm", "target", "add", "mute", "--webhook", &url, "--min-severity", "critical"]);
+    });
     let request = admin.begin("POST /v1/alarm-targets/mute/test", "");
     let _delivery = receiver.accept().expect("the handler connects");
     drop(request);

@@ -28,6 +28,7 @@ impl Listener {
     fn start(cluster: &Cluster, address: &str) -> Self {
         let server = WebServer::start(address);
         cluster.cli(1, &["alarm", "target", "add", "pager", "--webhook", &server.url()]);
+        server.clear();
         Self { server, began: Instant::now() }
     }
 

@@ -181,6 +181,7 @@ fn a_storage_link_that_flaps_sends_one_message() {
         on_switch(&format!("ip address add {}/24 dev bridge", namespaces::address(200)));
         let pager = WebServer::start(namespaces::enter(&format!("{}%switch", namespaces::address(200))));
         cluster.cli(1, &["alarm", "target", "add", "pager", "--webhook", &pager.url()]);
+        pager.clear();
         let began = Instant::now();
         std::thread::scope(|scope| {
             scope.spawn(|| flap(&cluster, "port3", 15));

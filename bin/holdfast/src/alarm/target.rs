@@ -6,6 +6,7 @@ use crate::global::Context;
 use crate::value::{self, read_secret};
 use crate::{lists, output};
 use clap::{ArgGroup, Args, Subcommand};
+use holdfast_alarm::{InvalidMailbox, parse_recipients};
 use holdfast_api::alarms::{
     ADD_ALARM_TARGET, ALARM_TARGETS, AddAlarmTarget, AlarmTarget, CHANGE_ALARM_TARGET, ChangeAlarmTarget,
     DELETE_ALARM_TARGET, TEST_ALARM_TARGET, Via,
@@ -22,6 +23,9 @@ pub enum Target {
   holdfast alarm target add pager --webhook https://pager.example.org/holdfast --secret-file secret
   holdfast alarm target add ops --chat-file chat-url
   holdfast alarm target add prometheus --alertmanager http://192.0.2.9:9093
+
+The new target gets a test notification. If that fails, the target stays, and the command shows the
+reason and succeeds. `holdfast alarm target test` fails in that case.
 
 A webhook's header X-Holdfast-Signature contains `sha256=` and the HMAC of the body, keyed with the
 secret.
@@ -71,12 +75,12 @@ struct Settings {
     /// Target name: 1 to 63 characters from a-z, 0-9 and inner hyphens
     #[arg(value_parser = value::object)]
     name: String,
-    /// Mail: the sender's address
+    /// Mail: the sender's address, with or without a display name
     #[arg(long, value_name = "ADDRESS")]
     from: Option<String>,
-    /// Mail: all recipients
-    #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
-    to: Option<Vec<String>>,
+    /// Mail: all recipients, separated by commas or semicolons
+    #[arg(long, value_name = "ADDRESS,...", value_parser = recipients)]
+    to: Option<Vec<Recipients>>,
     /// Mail: the user name for the server
     #[arg(long, requires = "password_file")]
     user: Option<String>,
@@ -134,15 +138,22 @@ pub struct Set {
     #[command(flatten)]
     settings: Settings,
     /// Mail: send to these recipients too
-    #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
-    add_to: Vec<String>,
+    #[arg(long, value_name = "ADDRESS,...", value_parser = recipients)]
+    add_to: Vec<Recipients>,
     /// Mail: no longer send to these recipients
-    #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
-    remove_to: Vec<String>,
+    #[arg(long, value_name = "ADDRESS,...", value_parser = recipients)]
+    remove_to: Vec<Recipients>,
 }
 
 fn severity(text: &str) -> Result<Severity, String> {
     parse_enum(text).ok_or_else(|| "use info, warning or critical".to_owned())
+}
+
+/// The addresses in one value of an option.
+type Recipients = Vec<String>;
+
+fn recipients(list: &str) -> Result<Recipients, String> {
+    parse_recipients(&[list.into()]).map_err(|error| format!("{error}; {}", InvalidMailbox::ADVICE))
 }
 
 impl Target {
@@ -184,12 +195,11 @@ impl Add {
             (.., Some(url)) => Via::Alertmanager { url },
             (None, None, None) => {
                 let [server, user, from] = [self.mail, user, from].map(Option::unwrap_or_default);
-                Via::Mail { server, user, password: secret, from, to: to.unwrap_or_default() }
+                Via::Mail { server, user, password: secret, from, to: to.unwrap_or_default().concat() }
             }
         };
-        let text = format!("Target {name} is added. Test it with `holdfast alarm target test {name}`.");
         let added = context.send(&ADD_ALARM_TARGET, (), &AddAlarmTarget { name, via, min_severity })?;
-        output::done(context.json(), &added, &text)
+        print_saved(context, &added, format!("Target {} is added.", added.name))
     }
 }
 
@@ -207,7 +217,8 @@ impl Set {
         };
 
         let change = |context: &Context, AlarmTarget { recipients: old, .. }| {
-            let to = lists::edited("recipients", &old, to.clone(), &self.add_to, &self.remove_to)?;
+            let to = to.as_ref().map(|lists| lists.concat());
+            let to = lists::edited("recipients", &old, to, &self.add_to.concat(), &self.remove_to.concat())?;
             let request = ChangeAlarmTarget { to: (to != old).then_some(to), ..request.clone() };
             Ok((old, context.send(&CHANGE_ALARM_TARGET, &name, &request)?))
         };
@@ -216,8 +227,25 @@ impl Set {
         let to = output::printable(&new.to);
         let removed = lists::removed_text("recipients", &old, &new.recipients);
         let text = format!("Target {name} sends alarms from severity {} to {to}.{removed}", new.min_severity);
-        output::done(context.json(), &new, &text)
+        print_saved(context, &new, text)
     }
+}
+
+/// Prints a new or changed target with the result of its test. A failed test is only a warning, because the target is saved.
+fn print_saved(context: &Context, target: &AlarmTarget, mut text: String) -> Result<(), Failure> {
+    if target.test.as_ref().is_some_and(|test| test.accepted) {
+        text += " It accepted a test notification.";
+    }
+    output::done(context.json(), target, &text)?;
+
+    let Some(reason) = target.test.as_ref().and_then(|test| test.reason.as_ref()) else { return Ok(()) };
+    output::warnings(&[
+        format!("The test notification failed: {reason}"),
+        format!(
+            "It is retried, and raises an alarm. `holdfast alarm target test {}` tests again.",
+            target.name
+        ),
+    ])
 }
 
 /// Returns the URL from the command line, or else from the file.
@@ -241,11 +269,24 @@ fn test(context: &Context, only: Option<String>) -> Result<(), Failure> {
         if targets.is_empty() {
             return Err(Failure::NoTargets);
         }
+
+        // A failing target must not hide the state of the others. The last failure is the command's own.
+        let mut failure = None;
         for name in targets {
-            let done = client.ask(&TEST_ALARM_TARGET, &name).await?;
-            output::done(context.json(), &done, &format!("Target {name} accepted a test notification."))?;
+            match client.ask(&TEST_ALARM_TARGET, &name).await {
+                Ok(done) => output::done(
+                    context.json(),
+                    &done,
+                    &format!("Target {name} accepted a test notification."),
+                )?,
+                Err(error) => {
+                    if let Some(earlier) = failure.replace(error) {
+                        output::warnings(&[earlier.to_string()])?;
+                    }
+                }
+            }
         }
-        Ok(())
+        failure.map_or(Ok(()), |error| Err(error.into()))
     })
 }
 

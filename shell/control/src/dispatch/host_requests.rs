@@ -6,7 +6,9 @@ use crate::disks::encryption;
 use crate::imports;
 use crate::liveness::{PeerWork, rpc::NoReply};
 use crate::membership::{members, raft_group};
-use crate::observe::{guard, history, load, log_bundles, measurements, network_check, recorder, report};
+use crate::observe::{
+    alarms, guard, history, load, log_bundles, measurements, network_check, recorder, report,
+};
 use crate::rpc::peers::OwnRequest;
 use crate::rpc::{HostRequest, fences, segment_keys};
 use crate::services::Services;
@@ -127,6 +129,7 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
         imports::GetImportReport { request } => services.imports.get(request),
         report::GetReport {} => report::report(shared, vms, disks).await,
         report::GetCondition {} => report::condition(shared, &services.listeners, &services.attempts.lock()),
+        alarms::TargetTested { name, delivery } => alarms::record_test(findings, &name, &delivery),
         history::GetEvents { query } => history::events(shared, query).await,
         history::GetClues {} => history::clues(shared).await,
         history::GetRecorded { around_ms } => history::recorded(shared, around_ms).await,

@@ -3,11 +3,13 @@
 //! URLs can contain passwords and signatures, and every user of the host can read a command line. curl therefore
 //! reads its options from a pipe.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+use percent_encoding::percent_decode_str;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 use std::process::{Output, Stdio};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
 /// The options of one run of curl, in the syntax of its configuration file.
@@ -25,6 +27,19 @@ pub(crate) enum NotStarted {
     Nul,
     #[error("cannot run curl: {0}; install it on every host")]
     Program(#[from] io::Error),
+}
+
+/// The result of a run of curl. Its texts come from another server, and may repeat secrets.
+#[derive(Default)]
+pub(crate) struct Answer {
+    /// The server's last status code, or 0 if it has sent none.
+    pub(crate) status: u16,
+    /// The URL to which the server redirects. Empty if it does not.
+    pub(crate) redirect: String,
+    /// The start of curl's standard output.
+    pub(crate) output: String,
+    /// The reason why curl has failed. No HTTP status is such a reason.
+    pub(crate) failure: Option<String>,
 }
 
 impl Curl {
@@ -67,6 +82,29 @@ impl Curl {
         }
         Ok(child)
     }
+
+    /// Runs curl to its end, and keeps the first `max_bytes` of its output. The options must limit its time.
+    pub(crate) async fn answer(&mut self, max_bytes: u64) -> Result<Answer, NotStarted> {
+        self.flag("no-fail").set("write-out", r"%{stderr}\n%{http_code} %{redirect_url}");
+        let mut child = self.spawn(Stdio::piped()).await?;
+
+        let mut stdout = child.stdout.take().expect("it is piped");
+        let mut output = Vec::new();
+        let read = async {
+            (&mut stdout).take(max_bytes).read_to_end(&mut output).await?;
+            tokio::io::copy(&mut stdout, &mut tokio::io::sink()).await
+        };
+        let (_, ended) = tokio::try_join!(read, child.wait_with_output())?;
+
+        let said = String::from_utf8_lossy(&ended.stderr);
+        let (status, redirect) = said.lines().last().and_then(|it| it.split_once(' ')).unwrap_or_default();
+        Ok(Answer {
+            status: status.parse().unwrap_or_default(),
+            redirect: redirect.into(),
+            output: String::from_utf8_lossy(&output).into_owned(),
+            failure: failure(&ended),
+        })
+    }
 }
 
 /// Returns the reason why curl has failed, or `None` if it has succeeded.
@@ -88,6 +126,48 @@ pub fn without_secrets(url: &str) -> String {
     }
     let path = rest.split(['?', '#']).next().unwrap_or_default();
     format!("{scheme}://{}{path}", authority.rsplit('@').next().unwrap_or_default())
+}
+
+/// Returns only the scheme and the server of a URL whose path may be a secret too.
+pub(crate) fn only_server(url: &str) -> String {
+    Vec::from_iter(without_secrets(url).split('/').take(3)).join("/")
+}
+
+/// Returns the `user:password` in a URL.
+pub(crate) fn url_login(url: &str) -> Option<&str> {
+    let (_, rest) = url.split_once("://")?;
+    Some(rest.split(['/', '?', '#']).next()?.rsplit_once('@')?.0)
+}
+
+/// Returns the forms in which a server may repeat the secret of a `user:password`. A login without a password is a key.
+pub(crate) fn login_secrets(login: &str) -> Vec<String> {
+    let (user, password) = login.split_once(':').unwrap_or(("", login));
+    // HTTP sends the first of these in Base64, and SMTP one of the others.
+    let sent = [login, password, &format!("\0{user}\0{password}")].map(|it| BASE64_STANDARD.encode(it));
+    sent.into_iter().chain([password.into()]).collect()
+}
+
+/// Returns the secrets in a URL's login and query, for [`holdfast_types::text::quote_server`].
+pub(crate) fn url_secrets(url: &str) -> Vec<String> {
+    let mut secrets = url_login(url).map_or_else(Vec::new, |login| login_secrets(&decoded(login)));
+    let query = url.split_once('?').map_or("", |(_, query)| query);
+    for parameter in query.split(['&', '#']) {
+        let value = parameter.split_once('=').map_or(parameter, |(_, value)| value);
+        secrets.extend([value.into(), decoded(value)]);
+    }
+    secrets
+}
+
+/// Returns the secrets in the path of a URL that is a key. The last part of the path is the key itself, however short.
+pub(crate) fn path_secrets(url: &str) -> Vec<String> {
+    let url = url.split(['?', '#']).next().unwrap_or(url).trim_end_matches('/');
+    let Some(path) = url.splitn(4, '/').nth(3) else { return Vec::new() };
+    let last = path.rsplit('/').next().unwrap_or(path);
+    vec![format!("/{path}"), decoded(path), last.into()]
+}
+
+fn decoded(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

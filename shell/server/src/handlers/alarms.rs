@@ -5,24 +5,30 @@ use crate::delegation::denied;
 use crate::routes::Routes;
 use crate::target::single;
 use holdfast_alarm::{
-    AlarmChange, AlarmRegistry, Causes, DeliveryMethod, Message, MessageKind, NotificationTarget,
+    AlarmChange, AlarmRegistry, Causes, Delivery, DeliveryMethod, InvalidMailbox, Mailbox, Message,
+    NotificationTarget, parse_recipients,
 };
 use holdfast_api::alarms::{
     ACKNOWLEDGE_ALARM, ADD_ALARM_TARGET, ALARM, ALARM_TARGET, ALARM_TARGETS, ALARMS, AddAlarmTarget, Alarm,
-    AlarmTarget, CHANGE_ALARM_TARGET, ChangeAlarmTarget, CreateMute, DELETE_ALARM_TARGET, MUTE, MUTES, Mute,
-    TEST_ALARM_TARGET, UNMUTE, Via,
+    AlarmTarget, AlarmTargetTest, CHANGE_ALARM_TARGET, ChangeAlarmTarget, CreateMute, DELETE_ALARM_TARGET,
+    MUTE, MUTES, Mute, TEST_ALARM_TARGET, UNMUTE, Via,
 };
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, ObjectType};
-use holdfast_control::observe::alarms::{alarm, send, shown_target};
+use holdfast_cluster::{ClusterMap, Command, CommandError, Format, ObjectType};
+use holdfast_control::observe::alarms::{alarm, report_test, send, shown_target};
+use holdfast_control::rejection::rejected;
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::delegation::check_acknowledgement;
 use holdfast_events::AlarmEvent;
 use holdfast_types::{Growing, UnixSeconds};
+use parking_lot::Mutex;
+use std::time::Duration;
 
 /// Maximum duration of a mute, in seconds.
 const MAX_MUTE_SECONDS: u64 = 30 * 86_400;
+/// Time for which a request that saves a target waits for its test. A mail server may delay its greeting by some seconds.
+const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
@@ -51,15 +57,13 @@ fn api_target(map: &ClusterMap, target: &NotificationTarget) -> AlarmTarget {
 }
 
 /// Checks the syntax of a target's delivery settings and converts them.
-fn parse_via(via: Via) -> Result<DeliveryMethod, ApiError> {
+fn parse_via(via: Via, format: Format) -> Result<DeliveryMethod, ApiError> {
     let invalid = |field: &str, what: String, next: &str| {
         Err(ApiError::new(ErrorKind::Invalid, what).hint(next.to_owned()).field(field))
     };
     let has_scheme = |url: &str, with: [&str; 2]| {
         with.iter().any(|with| url.strip_prefix(with).is_some_and(|rest| !rest.is_empty()))
     };
-    let is_mail_address =
-        |text: &str| !text.is_empty() && text.contains('@') && !text.contains(char::is_whitespace);
 
     match via {
         Via::Mail { server, .. } if !has_scheme(&server, ["smtp://", "smtps://"]) => invalid(
@@ -67,16 +71,12 @@ fn parse_via(via: Via) -> Result<DeliveryMethod, ApiError> {
             format!("invalid mail server {server:?}"),
             "use a URL such as smtp://mail.example.org:587",
         ),
-        Via::Mail { from, to, .. }
-            if to.is_empty() || !is_mail_address(&from) || !to.iter().all(|to| is_mail_address(to)) =>
-        {
-            invalid(
-                "via.mail.to",
-                "invalid or missing e-mail address".into(),
-                "specify a sender and at least one recipient",
-            )
-        }
         Via::Mail { server, user, password, from, to } => {
+            let from = parse_sender(&from, format)?;
+            let to = parse_recipients(&to).map_err(|error| invalid_mailbox(error, "via.mail.to"))?;
+            if to.is_empty() {
+                return invalid("via.mail.to", "a mail target needs a recipient".into(), "give at least one");
+            }
             Ok(DeliveryMethod::Mail { server, user, password, from, to })
         }
         Via::Webhook { url, .. } | Via::Chat { url } | Via::Alertmanager { url }
@@ -92,6 +92,19 @@ fn parse_via(via: Via) -> Result<DeliveryMethod, ApiError> {
         Via::Chat { url } => Ok(DeliveryMethod::Chat { url }),
         Via::Alertmanager { url } => Ok(DeliveryMethod::Alertmanager { url }),
     }
+}
+
+fn parse_sender(text: &str, format: Format) -> Result<String, ApiError> {
+    let sender = Mailbox::parse(text).map_err(|error| invalid_mailbox(error, "via.mail.from"))?;
+    // A host of version 0.2 would send the name as a part of the address.
+    if sender.name.is_some() && format < Format::V0_3 {
+        return Err(rejected(CommandError::FormatNotAgreed).field("via.mail.from"));
+    }
+    Ok(sender.to_string())
+}
+
+fn invalid_mailbox(error: InvalidMailbox, field: &str) -> ApiError {
+    ApiError::new(ErrorKind::Invalid, error.to_string()).hint(InvalidMailbox::ADVICE).field(field)
 }
 
 /// Returns a target's delivery settings with a change. Refuses the settings of another delivery method.
@@ -263,9 +276,15 @@ impl Context {
 
     async fn add_alarm_target(self, request: AddAlarmTarget) -> Result<AlarmTarget, ApiError> {
         let min_severity = request.min_severity.unwrap_or(holdfast_control::defaults::MIN_SEVERITY);
-        let target = NotificationTarget { name: request.name, kind: parse_via(request.via)?, min_severity };
+        let kind = parse_via(request.via, self.newest_map().await.format)?;
+        let target = NotificationTarget { name: request.name, kind, min_severity };
         send::check_installed("curl").await?;
-        self.save_alarm_target(target).await
+
+        self.propose_alarm_change(AlarmChange::AddTarget(target.clone())).await?;
+        self.audit(AlarmEvent::TargetSet { name: target.name.clone() });
+
+        let shown = api_target(&self.shared.map(), &target);
+        Ok(AlarmTarget { test: self.test_saved_target(target).await, ..shown })
     }
 
     async fn change_alarm_target(
@@ -273,25 +292,49 @@ impl Context {
         name: String,
         request: ChangeAlarmTarget,
     ) -> Result<AlarmTarget, ApiError> {
+        let replaced = Mutex::new(None);
         let plan = |map: &holdfast_cluster::ClusterMap| {
             let old = find_target(map, &name)?;
+            *replaced.lock() = Some(old.kind.clone());
             let min_severity = request.min_severity.unwrap_or(old.min_severity);
-            let kind = parse_via(changed_via(old.kind, request.clone())?)?;
+            let kind = parse_via(changed_via(old.kind, request.clone())?, map.format)?;
             let change =
                 AlarmChange::SetTarget(NotificationTarget { name: name.clone(), kind, min_severity });
             Ok(vec![holdfast_cluster::SingleCommand::Alarm(change.into())])
         };
         self.propose_planned(Basis::SameMap, plan).await?;
         self.audit(AlarmEvent::TargetSet { name: name.clone() });
+
         let map = self.newest_map().await;
-        Ok(api_target(&map, &find_target(&map, &name)?))
+        let target = find_target(&map, &name)?;
+        let mut shown = api_target(&map, &target);
+        if replaced.into_inner().as_ref() != Some(&target.kind) {
+            shown.test = self.test_saved_target(target).await;
+        }
+        Ok(shown)
     }
 
-    async fn save_alarm_target(&self, target: NotificationTarget) -> Result<AlarmTarget, ApiError> {
-        self.propose_alarm_change(AlarmChange::AddTarget(target.clone())).await?;
-        let shown = api_target(&self.shared.map(), &target);
-        self.audit(AlarmEvent::TargetSet { name: shown.name.clone() });
-        Ok(shown)
+    /// Tests a new or changed target, unless this is a dry run. A failure undoes nothing, because the server may be set
+    /// up later.
+    async fn test_saved_target(&self, target: NotificationTarget) -> Option<AlarmTargetTest> {
+        if self.caller().dry_run {
+            return None;
+        }
+
+        // The target is saved, so its test must end even if the client leaves.
+        let shared = self.shared.clone();
+        let test = tokio::spawn(async move {
+            let delivery = send::send(&shared, &target.kind, None, &Message::test(), TEST_TIMEOUT).await;
+            report_test(&shared, target.name, delivery.clone()).await;
+            delivery
+        });
+
+        let delivery = test.await.ok()?;
+        Some(AlarmTargetTest {
+            accepted: delivery == Delivery::Accepted,
+            reason: delivery.reason().map(String::from),
+            refused_recipients: delivery.refused().unwrap_or_default(),
+        })
     }
 
     async fn alarm_target(&self, name: &str) -> Result<NotificationTarget, ApiError> {
@@ -307,12 +350,21 @@ impl Context {
     /// Sends a test notification to the target.
     pub(super) async fn test_alarm_target(self, name: String) -> Result<(), ApiError> {
         let target = self.alarm_target(&name).await?;
-        let message = Message { kind: MessageKind::Test, alarms: Vec::new(), effects: Vec::new() };
-        let sent = send::send(&self.shared, &target.kind, &message).await;
-        sent.map_err(|why| {
-            ApiError::new(ErrorKind::Refused, format!("cannot notify alarm target {name}: {why}"))
-                .hint("check the target's address, and that every host has curl, reaches the target and trusts its certificate")
-        })
+        let delivery =
+            send::send(&self.shared, &target.kind, None, &Message::test(), send::SEND_TIMEOUT).await;
+
+        let Some(reason) = delivery.reason() else {
+            // The messages that wait for this target need not wait any longer.
+            report_test(&self.shared, name, Delivery::Accepted).await;
+            return Ok(());
+        };
+        let hint = if delivery.has_arrived() {
+            "the other recipients have the message; `holdfast alarm target set` changes the list"
+        } else {
+            "`holdfast alarm target set` changes the target"
+        };
+        Err(ApiError::new(ErrorKind::Refused, format!("cannot notify alarm target {name}: {reason}"))
+            .hint(hint))
     }
 }
 

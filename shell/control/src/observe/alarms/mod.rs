@@ -6,26 +6,32 @@
 //!
 //! `core/alarm` decides when alarms begin and end, and how they are grouped into messages.
 
+mod chat;
+mod mail;
+mod post;
 pub mod send;
 mod text;
 
 use super::report::{Condition, GetCondition};
 use crate::observe::health::{self, Findings};
-use crate::rpc::peers::Answers;
-use crate::system::curl::without_secrets;
+use crate::rpc::host_requests;
+use crate::rpc::peers::{Answers, REPORT_TIMEOUT};
+use crate::system::curl::only_server;
 use crate::{Shared, unix_ms, unix_seconds, view};
 use futures::future::join_all;
 use holdfast_alarm::{
-    Alarm, AlarmChange, AlarmRegistry, Causes, Debouncer, DeliveryMethod, Message, MessageKind,
-    NotificationTarget, PartitionAlarms, Problem, due_messages,
+    Alarm, AlarmChange, AlarmRegistry, Causes, Debouncer, Delivery, DeliveryMethod, Message, MessageKind,
+    NotificationTarget, Outbox, PartitionAlarms, Problem, due_messages,
 };
 use holdfast_api::alarms::{Acknowledged, AlarmTarget};
 use holdfast_cluster::{ClusterMap, Command, HostFault};
+use holdfast_data::boot_time;
 use holdfast_events::AlarmEvent;
 use holdfast_health::{HostFacts, SpaceHistory};
-use holdfast_types::{Growing, HostId, UnixSeconds};
-use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_types::{HostId, UnixSeconds};
+use parking_lot::{Mutex, MutexGuard};
+use send::SEND_TIMEOUT;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -40,23 +46,21 @@ const NO_QUORUM_GRACE: Duration = Duration::from_secs(20);
 /// Interval between queries for each host's clock and certificate expiry.
 const HOST_POLL_INTERVAL: Duration = Duration::from_secs(30);
 const HOST_POLL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Initial retry delay for an undelivered message. The delay doubles after each failure.
-const RETRY_DELAY: Duration = Duration::from_secs(15);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
-/// Maximum number of undelivered messages for one target. The newest ones stay.
-const MAX_UNDELIVERED: usize = 100;
 /// Interval at which an Alertmanager hears of the open alarms again. By default, it resolves them after five minutes.
 const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 
+host_requests! {
+    /// Tells the leader how a test of a target has ended on another host.
+    TargetTested { name: String, delivery: Delivery } -> ();
+}
+
 /// Returns a notification target without its secrets.
 pub fn shown_target(target: &NotificationTarget) -> AlarmTarget {
-    // Show only the host, because the path of such a URL often contains a secret.
-    let host = |url: &str| without_secrets(url).splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
     let (kind, to) = match &target.kind {
         DeliveryMethod::Mail { to, .. } => ("mail", to.join(", ")),
-        DeliveryMethod::Webhook { url, .. } => ("webhook", host(url)),
-        DeliveryMethod::Chat { url } => ("chat", host(url)),
-        DeliveryMethod::Alertmanager { url } => ("alertmanager", host(url)),
+        DeliveryMethod::Webhook { url, .. } => ("webhook", only_server(url)),
+        DeliveryMethod::Chat { url } => ("chat", only_server(url)),
+        DeliveryMethod::Alertmanager { url } => ("alertmanager", only_server(url)),
     };
     let recipients = if let DeliveryMethod::Mail { to, .. } = &target.kind { to.clone() } else { Vec::new() };
     AlarmTarget {
@@ -67,6 +71,7 @@ pub fn shown_target(target: &NotificationTarget) -> AlarmTarget {
         to,
         recipients,
         min_severity: target.min_severity,
+        test: None,
     }
 }
 
@@ -77,8 +82,7 @@ pub struct LocalAlarmState {
     hosts: Mutex<Vec<HostFacts>>,
     /// History of the free space on each disk.
     space_history: Mutex<SpaceHistory>,
-    /// The last delivery error of each failing notification target, by target name.
-    delivery_errors: Mutex<BTreeMap<String, String>>,
+    outbox: Mutex<Outbox>,
 }
 
 impl LocalAlarmState {
@@ -91,16 +95,20 @@ impl LocalAlarmState {
     }
 
     pub(crate) fn delivery_errors(&self) -> BTreeMap<String, String> {
-        self.delivery_errors.lock().clone()
+        self.outbox.lock().failures()
     }
 }
 
-/// An undelivered message that is queued for retry.
-struct Undelivered {
-    target: String,
-    message: Message,
-    wait: Duration,
-    next: Instant,
+/// Has the leader treat a test message like its own: it retries a failed one, and raises an alarm for it.
+pub async fn report_test(shared: &Shared, name: String, delivery: Delivery) {
+    if let Some(leader) = shared.control.leader() {
+        // A leader that misses this finds the failure with its next message.
+        shared.peers.ask_host(&shared.map(), leader, REPORT_TIMEOUT, TargetTested { name, delivery }).await;
+    }
+}
+
+pub(crate) fn record_test(findings: &Findings, name: &str, delivery: &Delivery) {
+    findings.alarms.outbox.lock().tested(boot_time(), name, delivery);
 }
 
 /// State of the task that raises alarms and sends notifications.
@@ -108,7 +116,6 @@ struct Notifier {
     shared: Arc<Shared>,
     findings: Arc<Findings>,
     debouncer: Debouncer,
-    undelivered: Vec<Undelivered>,
     own: PartitionAlarms,
     /// The last time at which a leader could record alarms, as far as this host knows.
     registry_worked_at: Instant,
@@ -126,7 +133,6 @@ pub async fn run(shared: Arc<Shared>, findings: Arc<Findings>) -> anyhow::Result
         shared,
         findings,
         debouncer: Debouncer::default(),
-        undelivered: Vec::new(),
         own: PartitionAlarms::default(),
         registry_worked_at: Instant::now(),
         has_failed: false,
@@ -238,12 +244,10 @@ impl Notifier {
         }
         // A former leader leaves its messages to the new one.
         if self.own.is_busy() || self.shared.control.is_leader() {
-            self.retry_undelivered().await;
+            self.retry_waiting(has_quorum && self.shared.control.is_leader()).await;
         } else {
-            self.undelivered.clear();
+            self.outbox().clear();
         }
-        let is_failing = |target: &String| self.undelivered.iter().any(|late| late.target == *target);
-        self.findings.alarms.delivery_errors.lock().retain(|target, _| is_failing(target));
         for message in due_messages(self.own.registry(), now) {
             if let Some(told) = self.notify_targets(&cluster, &message).await {
                 self.own.apply(told);
@@ -264,9 +268,8 @@ impl Notifier {
         for target in cluster.targets.values() {
             if matches!(target.kind, DeliveryMethod::Alertmanager { .. })
                 && let Some(message) = for_target(&message, target.min_severity)
-                && let Err(why) = send::send(&self.shared, &target.kind, &message).await
             {
-                tracing::warn!(target = target.name, why, "cannot renew the open alarms; will retry");
+                self.send_or_queue(target, message).await;
             }
         }
     }
@@ -281,11 +284,11 @@ impl Notifier {
 
     /// Sends `message` to all matching targets. Returns the change that records the delivery, or `None` if no
     /// target received the message.
-    async fn notify_targets(&mut self, book: &AlarmRegistry, message: &Message) -> Option<AlarmChange> {
+    async fn notify_targets(&self, book: &AlarmRegistry, message: &Message) -> Option<AlarmChange> {
         let mut is_told = false;
         for target in book.targets.values() {
             let Some(message) = for_target(message, target.min_severity) else { continue };
-            if self.undelivered.iter().any(|late| late.target == target.name && late.message == message) {
+            if self.outbox().holds(&target.name, &message) {
                 continue;
             }
             is_told |= self.send_or_queue(target, message).await;
@@ -294,49 +297,42 @@ impl Notifier {
         is_told.then(|| AlarmChange::Notified { alarms, now: unix_seconds() })
     }
 
-    /// Returns true if the target has taken the message at once.
-    async fn send_or_queue(&mut self, target: &Growing<NotificationTarget>, message: Message) -> bool {
-        self.undelivered.retain_mut(|late| late.target != target.name || late.message.yield_to(&message));
-        if self.send(target, &message).await {
-            return true;
-        }
-        let queued = self.undelivered.iter().enumerate().filter(|(_, late)| late.target == target.name);
-        if let Some(oldest) = queued.map(|(at, _)| at).nth_back(MAX_UNDELIVERED - 1) {
-            self.undelivered.remove(oldest);
-        }
-        let target = target.name.clone();
-        let wait = RETRY_DELAY;
-        self.undelivered.push(Undelivered { target, message, wait, next: Instant::now() + wait });
-        false
+    fn outbox(&self) -> MutexGuard<'_, Outbox> {
+        self.findings.alarms.outbox.lock()
+    }
+
+    /// Returns true if a recipient has taken the message at once.
+    async fn send_or_queue(&self, target: &NotificationTarget, message: Message) -> bool {
+        let delivery = deliver(&self.shared, target, None, &message).await;
+        self.outbox().sent(boot_time(), &target.name, message, &delivery);
+        delivery.has_arrived()
     }
 
     /// Retries one message, because a target that does not answer must not hold back new alarms for long.
-    async fn retry_undelivered(&mut self) {
+    async fn retry_waiting(&mut self, may_propose: bool) {
         let book = self.shared.map().alarms.clone().unwrap_or_default();
-        // Drop messages for deleted targets.
-        self.undelivered.retain(|late| book.targets.contains_key(&late.target));
-        let Some(at) = self.undelivered.iter().position(|late| late.next <= Instant::now()) else { return };
-        let mut late = self.undelivered.remove(at);
+        self.outbox().drop_removed(&book);
+        let Some(late) = self.outbox().due(boot_time()) else { return };
         let Some(target) = book.targets.get(&late.target) else { return };
-        if !self.send(target, &late.message).await {
-            late.wait = (late.wait * 2).min(MAX_RETRY_DELAY);
-            late.next = Instant::now() + late.wait;
-            self.undelivered.insert(at, late);
-        } else if let Some(end) =
-            late.message.missed_end(&book).or(late.message.missed_end(self.own.registry()))
-        {
+
+        let delivery = deliver(&self.shared, target, late.recipients.as_deref(), &late.message).await;
+        self.outbox().retried(boot_time(), &late, &delivery);
+        if !delivery.has_arrived() {
+            return;
+        }
+
+        // If no other target has taken these alarms, they count as sent from now on.
+        let now = unix_seconds();
+        let alarms = late.message.still_due(self.own.registry(), now);
+        self.own.apply(AlarmChange::Notified { alarms, now });
+        let alarms = late.message.still_due(&book, now);
+        if may_propose && !alarms.is_empty() {
+            self.propose(AlarmChange::Notified { alarms, now }).await;
+        }
+
+        if let Some(end) = late.message.missed_end(&book).or(late.message.missed_end(self.own.registry())) {
             self.send_or_queue(target, end).await;
         }
-    }
-
-    async fn send(&self, target: &Growing<NotificationTarget>, message: &Message) -> bool {
-        let sent = send::send(&self.shared, &target.kind, message).await;
-        if let Err(why) = &sent {
-            tracing::warn!(target = target.name, why, "cannot deliver an alarm notification");
-            let mut untold = self.findings.alarms.delivery_errors.lock();
-            untold.insert(target.name.clone(), why.clone());
-        }
-        sent.is_ok()
     }
 
     /// Queries each host's clock and certificate expiry, at most once per `HOST_POLL_INTERVAL`.
@@ -355,27 +351,50 @@ impl Notifier {
     }
 }
 
-/// Sends a witness's notice to the targets that are not in `told`, regardless of the alarm registry. Adds the targets that
-/// accept it to `told`. Returns true if all targets now have the notice.
+/// Sends a message, and logs a failure.
+async fn deliver(
+    shared: &Shared,
+    target: &NotificationTarget,
+    only: Option<&[String]>,
+    message: &Message,
+) -> Delivery {
+    let delivery = send::send(shared, &target.kind, only, message, SEND_TIMEOUT).await;
+    if let Some(why) = delivery.reason() {
+        tracing::warn!(target = target.name, why, "cannot deliver an alarm notification");
+    }
+    delivery
+}
+
+/// The targets that have taken a notice, by name. Each has the recipients whom its mail server has refused.
+pub(crate) type Told = BTreeMap<String, Vec<String>>;
+
+/// Sends a witness's notice to all who lack it according to `told`, regardless of the alarm registry, and updates `told`.
+/// Returns true if everybody now has the notice.
 pub(crate) async fn send_notice(
     shared: &Shared,
     targets: &[NotificationTarget],
     problem: &Problem,
-    told: &mut BTreeSet<String>,
+    told: &mut Told,
 ) -> bool {
     let alarms = vec![Alarm::new(0, problem.clone(), unix_seconds())];
     let message = Message { kind: MessageKind::Notice, alarms, effects: Vec::new() };
-    let send = async |target: &NotificationTarget| {
-        let sent = send::send(shared, &target.kind, &message).await;
-        sent.inspect_err(|why| tracing::warn!(target = target.name, why, "cannot deliver a notice")).ok()?;
-        Some(target.name.clone())
+    let lacks_it = |target: &&NotificationTarget| {
+        problem.severity >= target.min_severity && !told.get(&target.name).is_some_and(Vec::is_empty)
     };
-    let due = targets
-        .iter()
-        .filter(|target| problem.severity >= target.min_severity && !told.contains(&target.name));
-    let sent = join_all(due.map(send)).await;
-    told.extend(sent.iter().flatten().cloned());
-    !sent.contains(&None)
+    let due = Vec::from_iter(targets.iter().filter(lacks_it));
+
+    let mut attempts = Vec::new();
+    for target in &due {
+        attempts.push(deliver(shared, target, told.get(&target.name).map(Vec::as_slice), &message));
+    }
+    let deliveries = join_all(attempts).await;
+
+    for (target, delivery) in due.iter().zip(&deliveries) {
+        if delivery.has_arrived() {
+            told.insert(target.name.clone(), delivery.refused().unwrap_or_default());
+        }
+    }
+    deliveries.iter().all(|delivery| *delivery == Delivery::Accepted)
 }
 
 /// Filters `message` to the alarms of at least `min_severity`. Returns `None` if nothing remains to be

@@ -1,17 +1,20 @@
-//! Delivers alarm messages over SMTP and HTTP.
+//! Sends one message to one target, and finds out whether it has arrived.
+//!
+//! curl does the transfer, but its exit status proves little. `mail.rs` and `post.rs` judge the server's own answer.
 
-use super::text;
+use super::text::Sender;
+use super::{mail, post};
 use crate::Shared;
-use crate::system::curl::{Curl, failure};
+use crate::system::curl::Curl;
 use crate::view::console_url;
-use holdfast_alarm::{DeliveryMethod, Message};
+use holdfast_alarm::{Delivery, DeliveryMethod, Message};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_net::pin::hmac_sha256;
-use std::process::Stdio;
+use std::time::Duration;
 use tokio::process::Command;
 
-/// Timeout for sending one message, in seconds.
-const SEND_TIMEOUT_SECONDS: &str = "20";
+/// Timeout for sending one message.
+pub const SEND_TIMEOUT: Duration = Duration::from_secs(20);
+const CONNECT_TIMEOUT_SECONDS: &str = "10";
 
 /// Fails if this host cannot run `program`, which notifications depend on.
 pub async fn check_installed(program: &str) -> Result<(), ApiError> {
@@ -23,66 +26,36 @@ pub async fn check_installed(program: &str) -> Result<(), ApiError> {
     })
 }
 
-/// Sends a message to one target. Returns the reason if delivery fails.
-///
-/// Every method uses curl: each case sets its options, and returns the text to send.
-pub async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Result<(), String> {
+/// Sends a message to a target. With `only`, a mail goes to just these recipients.
+pub async fn send(
+    shared: &Shared,
+    method: &DeliveryMethod,
+    only: Option<&[String]>,
+    message: &Message,
+    timeout: Duration,
+) -> Delivery {
     let map = shared.map();
     let registry = map.alarms.clone().unwrap_or_default();
     let console = &console_url(map.console_certificate.as_deref(), shared.config.api_address());
     let host_name = &map.host_name(shared.host);
-    let from =
-        text::Sender { cluster: &map.name, host: shared.host.0, host_name, console, registry: &registry };
+    let sender = Sender { cluster: &map.name, host: shared.host.0, host_name, console, registry: &registry };
 
-    let mut config = Curl::default();
-    config.set("connect-timeout", "10").set("max-time", SEND_TIMEOUT_SECONDS);
-    let letter = match to {
-        DeliveryMethod::Mail { server, user, password, from: sender, to } => {
-            config.set("url", server).set("mail-from", sender).set("proto", "=smtp,smtps");
-            for to in to {
-                config.set("mail-rcpt", to);
-            }
-            match user.as_str() {
-                "" if server.starts_with("smtps:") => config.flag("ssl-reqd"),
-                // Without credentials, use TLS if the server offers it and do not verify the certificate.
-                // Mail servers do the same between each other.
-                "" => config.flag("ssl").flag("insecure"),
-                user => config.flag("ssl-reqd").set("user", &format!("{user}:{password}")),
-            };
-            text::email(&from, message, sender, to)
+    let mut curl = Curl::default();
+    curl.set("connect-timeout", CONNECT_TIMEOUT_SECONDS).set("max-time", &timeout.as_secs().to_string());
+
+    let sent = match method {
+        DeliveryMethod::Mail { server, user, password, from, to } => {
+            let url = &mail::url_with_greeting(server, &mail::system_name(), shared.config.address);
+            let envelope = mail::Envelope { url, user, password, from, to: only.unwrap_or(to) };
+            envelope.send(curl, &mail::letter(&sender, message, from, to)).await
         }
         DeliveryMethod::Webhook { url, secret } => {
-            let body = text::json(&from, message);
-            if !secret.is_empty() {
-                let signature = hmac_sha256(secret.as_bytes(), body.as_bytes());
-                config.set("header", &format!("X-Holdfast-Signature: sha256={signature}"));
-            }
-            post(&mut config, url);
-            body
+            post::to_webhook(curl, url, secret, &sender, message).await
         }
-        DeliveryMethod::Chat { url } => {
-            post(&mut config, url);
-            serde_json::json!({ "text": text::plain(&from, message) }).to_string()
-        }
-        DeliveryMethod::Alertmanager { url } => {
-            post(&mut config, &format!("{}/api/v2/alerts", url.trim_end_matches('/')));
-            text::alertmanager(&from, message)
-        }
+        DeliveryMethod::Chat { url } => post::to_chat(curl, url, &sender, message).await,
+        DeliveryMethod::Alertmanager { url } => post::to_alertmanager(curl, url, &sender, message).await,
     };
-
-    let path = config.file(&letter).map_err(|e| e.to_string())?;
-    match to {
-        DeliveryMethod::Mail { .. } => config.set("upload-file", &path),
-        _ => config.set("data-binary", &format!("@{path}")),
-    };
-
-    let child = config.spawn(Stdio::null()).await.map_err(|e| e.to_string())?;
-    let output = child.wait_with_output().await.map_err(|e| e.to_string())?;
-    failure(&output).map_or(Ok(()), Err)
-}
-
-fn post(config: &mut Curl, url: &str) {
-    config.set("url", url).set("proto", "=http,https").set("header", "Content-Type: application/json");
+    sent.unwrap_or_else(|error| Delivery::Failed { reason: error.to_string() })
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Formats alarm messages as e-mail, chat text, JSON and Alertmanager alerts.
+//! Formats alarm messages as plain text, JSON and Alertmanager alerts.
 
 use super::alarm;
 use holdfast_alarm::{Alarm, AlarmRegistry, Message, MessageKind, Severity};
@@ -35,7 +35,7 @@ fn severity(severity: Severity) -> &'static str {
 }
 
 /// Returns a one-line summary of the message.
-fn headline(from: &Sender<'_>, message: &Message) -> String {
+pub(super) fn headline(from: &Sender<'_>, message: &Message) -> String {
     let Some(first) = message.alarms.first() else {
         return format!("[{}] This is a test notification", from.cluster);
     };
@@ -83,28 +83,11 @@ pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
         message.effects.iter().for_each(|alarm| text += &format!("  {}\n", alarm.summary));
     }
 
-    text + &format!("\nCluster {}, sent by {}.\n", from.cluster, from.host_name)
+    text + &format!("\n{}\n", signature(from))
 }
 
-/// Formats the message as an e-mail (RFC 5322).
-pub(super) fn email(from: &Sender<'_>, message: &Message, sender: &str, to: &[String]) -> String {
-    let now = time::OffsetDateTime::now_utc();
-    let date = now.format(&time::format_description::well_known::Rfc2822).unwrap_or_default();
-    let id = format!("{:x}.{}@{}", now.unix_timestamp_nanos(), from.host, from.cluster);
-    // Group all e-mails about the same alarm into one thread.
-    let thread = message
-        .alarms
-        .first()
-        .map(|alarm| format!("<alarm-{}-{}@{}>", alarm.id, alarm.raised.0, from.cluster));
-    let references = thread.map(|thread| format!("References: {thread}\r\n")).unwrap_or_default();
-    let subject: String =
-        headline(from, message).chars().map(|c| if c.is_ascii_graphic() { c } else { ' ' }).collect();
-    let head = format!(
-        "Date: {date}\r\nFrom: {sender}\r\nTo: {}\r\nSubject: {subject}\r\nMessage-ID: <{id}>\r\n{references}Auto-Submitted: \
-         auto-generated\r\nMIME-Version: 1.0\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n",
-        to.join(", ")
-    );
-    head + &plain(from, message).replace('\n', "\r\n")
+pub(super) fn signature(from: &Sender<'_>) -> String {
+    format!("Cluster {}, sent by {}.", from.cluster, from.host_name)
 }
 
 /// Formats the message as JSON for a webhook.
@@ -156,7 +139,8 @@ pub(super) fn alertmanager(from: &Sender<'_>, message: &Message) -> String {
             "startsAt": time(alarm.since.0),
         });
         if let Some(ended) = alarm.ended {
-            alert["endsAt"] = time(ended.0).into();
+            // Alertmanager refuses an alert that ends before its start, as after a clock was set back.
+            alert["endsAt"] = time(ended.max(alarm.since).0).into();
         }
         alert
     };
@@ -170,12 +154,16 @@ pub(super) fn alertmanager(from: &Sender<'_>, message: &Message) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use holdfast_alarm::{Code, ObjectType, Subject};
     use holdfast_types::UnixSeconds;
 
-    fn message(about: MessageKind) -> Message {
+    pub(in crate::observe::alarms) fn sender(registry: &AlarmRegistry) -> Sender<'_> {
+        Sender { cluster: "lab", host: 1, host_name: "alpha", console: "https://192.0.2.1:7402", registry }
+    }
+
+    pub(in crate::observe::alarms) fn message(about: MessageKind) -> Message {
         let alarm = |id, code: Code, summary: &str| Alarm {
             id,
             code,
@@ -209,40 +197,28 @@ mod tests {
 
     #[test]
     fn an_unrecorded_alarm_has_no_acknowledge_command() {
-        let console = "https://192.0.2.1:7402";
         let message = message(MessageKind::Raised);
         let same_id = Alarm { code: Code::DiskFull, ..message.alarms[0].clone() };
         for registry in [AlarmRegistry::default(), registry_with(same_id)] {
-            let text = plain(
-                &Sender { cluster: "lab", host: 1, host_name: "alpha", console, registry: &registry },
-                &message,
-            );
+            let text = plain(&sender(&registry), &message);
             assert!(text.contains("was not recorded") && !text.contains("alarm ack"), "{text}");
         }
     }
 
     #[test]
     fn a_notification_states_the_problem_its_impact_and_the_advice() {
-        let console = "https://192.0.2.1:7402";
         let registry = registry_with(message(MessageKind::Raised).alarms.remove(0));
-        let from = Sender { cluster: "lab", host: 1, host_name: "alpha", console, registry: &registry };
-        let mut text = email(
-            &from,
-            &message(MessageKind::Raised),
-            "holdfast@example.org",
-            &["night@example.org".into()],
-        );
-        // Mask the headers that depend on the current time.
-        for field in ["Date: ", "Message-ID: "] {
-            let at = text.find(field).unwrap() + field.len();
-            let end = at + text[at..].find('\r').unwrap();
-            text.replace_range(at..end, "...");
-        }
-        insta::assert_snapshot!(text.replace('\r', ""));
+        let from = sender(&registry);
+        insta::assert_snapshot!(plain(&from, &message(MessageKind::Raised)));
         insta::assert_snapshot!(plain(&from, &Message { effects: vec![], ..message(MessageKind::Ended) }));
         let alerts: serde_json::Value =
             serde_json::from_str(&alertmanager(&from, &message(MessageKind::Ended))).unwrap();
         assert_eq!(alerts[0]["labels"]["object"], "host 2");
         assert_eq!(alerts[0]["endsAt"], "2026-01-02T04:04:05Z");
+
+        let mut early = message(MessageKind::Ended);
+        early.alarms[0].ended = Some(UnixSeconds(1));
+        let alerts: serde_json::Value = serde_json::from_str(&alertmanager(&from, &early)).unwrap();
+        assert_eq!(alerts[0]["endsAt"], alerts[0]["startsAt"]);
     }
 }

@@ -28,8 +28,7 @@ const MAX_TRIES: usize = 5;
 struct Delivery {
     next_try: Instant,
     tries: usize,
-    /// The names of the targets that have it.
-    told: BTreeSet<String>,
+    told: alarms::Told,
 }
 
 /// A witness keeps a copy of the journal of another host's guard, and a notice reports a problem in it. A host has several
@@ -56,7 +55,7 @@ pub(super) async fn deliver(shared: &Shared, witnessed: &Witnesses) {
                 let delay =
                     if witnesses.first() == Some(&shared.host) { Duration::ZERO } else { FIRST_WITNESS_TIME };
                 let delay = delay + notice.approval.as_ref().map_or(Duration::ZERO, |_| APPROVAL_TIME);
-                Delivery { next_try: Instant::now() + delay, tries: 0, told: BTreeSet::new() }
+                Delivery { next_try: Instant::now() + delay, tries: 0, told: alarms::Told::new() }
             });
 
             if Instant::now() < delivery.next_try {
@@ -123,7 +122,7 @@ pub(super) async fn announce_overrulings(shared: &Arc<Shared>) {
             for (problem, targets) in overrulings(&before, &after) {
                 let shared = shared.clone();
                 tokio::spawn(async move {
-                    let mut told = BTreeSet::new();
+                    let mut told = alarms::Told::new();
                     for _ in 0..MAX_TRIES {
                         if alarms::send_notice(&shared, &targets, &problem, &mut told).await {
                             return;
