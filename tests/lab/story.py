@@ -416,7 +416,7 @@ def debian_guest():
     require(run(SSH + [f"admin@{address}", facts]) == before, "the guest has booted again")
     copies_differ("mail", address)
     # This guest needs minutes for each boot. The other steps use one that boots sooner, and verifies its disk.
-    ALPHA.run("holdfast image rm debian --yes")
+    ALPHA.run("holdfast image rm debian --now --yes")
 
 
 def copies_differ(original, address):
@@ -439,7 +439,7 @@ def copies_differ(original, address):
         ALPHA.run(f"holdfast vm rm {name} --force --now --yes")
     for fact in seen[0]:
         require(len({guest[fact] for guest in seen}) == len(seen), f"two guests have the same {fact}: {seen}")
-    ALPHA.run("holdfast image rm gold --yes")
+    ALPHA.run("holdfast image rm gold --now --yes")
 
 
 def console(server, vm, pattern, typed=""):
@@ -486,7 +486,7 @@ def secure_boot():
     manual(ALPHA, "holdfast backup create web", {"web": "signed"})
     ALPHA.run("holdfast vm rm signed --force --now --yes; holdfast backup restore signed; holdfast vm start signed")
     unseal(booted(host_of("signed")))
-    ALPHA.run("holdfast vm rm signed --force --now --yes; holdfast image rm signed --yes; holdfast image rm unsigned --yes")
+    ALPHA.run("holdfast vm rm signed --force --now --yes; holdfast image rm signed --now --yes; holdfast image rm unsigned --now --yes")
     return {"host-down", "vm-down", "vm-restarted", "backup-password-unconfirmed"}
 
 

@@ -29,26 +29,26 @@ use std::io::{Write, stderr};
 /// Number of digits of a backup's ID that are shown, and that a command needs at least.
 const SHORT_ID: usize = 8;
 
-/// Back up virtual machines and volumes to a place outside the cluster, and restore them
+/// Back up virtual machines, volumes and images to a place outside the cluster, and restore them
 #[derive(Subcommand)]
 pub enum Backup {
     #[command(subcommand)]
     Target(target::Target),
     #[command(subcommand)]
     Policy(policy::Policy),
-    /// Back up a virtual machine or a volume; only the changes since its last backup are read
+    /// Back up a virtual machine, a volume, an image or a template; only the changes since its last backup are read
     #[command(after_help = "Examples:
   holdfast backup create web
   holdfast backup create volume:web --target offsite
 
 Retention never deletes these backups; `holdfast backup rm` does.")]
     Create {
-        /// Name of a virtual machine or volume; volume:NAME if both exist
+        /// Name of a virtual machine, volume or image; volume:NAME or image:NAME if several have it
         name: String,
         #[command(flatten)]
         target: TargetOption,
     },
-    /// Show every virtual machine with the age of its last verified backup, and the volumes that are backed up
+    /// Show every virtual machine, standalone volume and image with the age of its last verified backup
     #[command(after_help = "Examples:
   holdfast backup status")]
     Status,
@@ -155,7 +155,8 @@ impl TargetOption {
         Ok(all)
     }
 
-    /// Finds a backup by the start of its ID, or the latest one with a name. A VM comes before a volume.
+    /// Finds a backup by the start of its ID, or the latest one with a name. A VM comes before a volume, and that
+    /// before an image.
     async fn find(&self, client: &Client, text: &str, by_name: bool) -> Result<backups::Backup, ApiError> {
         choose(&self.backups(client).await?, text, by_name, None)
     }
@@ -186,7 +187,8 @@ fn choose(
 ) -> Result<backups::Backup, ApiError> {
     let named = all.iter().filter(|backup| by_name && has_name(backup, text)).max_by_key(|backup| {
         let has_disk = backup.disks.is_empty() || disk.is_none_or(|disk| backup.disks.contains(disk));
-        (backup.subject_type == SubjectType::Vm, !backup.name_reused, has_disk, backup.sequence)
+        let rank = (backup.subject_type == SubjectType::Vm, backup.subject_type == SubjectType::Volume);
+        (rank, !backup.name_reused, has_disk, backup.sequence)
     });
     let by_id = || all.iter().find(|backup| text.len() >= SHORT_ID && backup.id.starts_with(text));
     named.or_else(by_id).cloned().ok_or_else(|| ApiError::not_found(ObjectType::Backup, text))

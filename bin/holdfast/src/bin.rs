@@ -12,7 +12,7 @@ use holdfast_api::cluster::ObjectType;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::SnapshotQuery;
 
-/// List and restore deleted volumes and virtual machines
+/// List and restore deleted volumes, virtual machines and images
 #[derive(Subcommand)]
 pub enum Bin {
     /// List the deleted objects; each stays for 7 days
@@ -38,7 +38,7 @@ SPACE is for one copy. It is freed when nothing under HELD BY is left: flatten a
   holdfast bin restore web
   holdfast bin restore 412 --as web-old
 
-Schedules of snapshots are not restored. A virtual machine returns to its backup policies.")]
+The object returns to its backup policies, and gets its schedules of snapshots back.")]
     Restore {
         /// Name or ID from `holdfast bin ls`
         entry: String,

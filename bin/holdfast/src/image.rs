@@ -7,7 +7,7 @@ use crate::global::Context;
 use crate::{output, task, value};
 use clap::{Subcommand, ValueEnum};
 use holdfast_api::images::{
-    self, ADD_IMAGE, AddImage, CHANGE_IMAGE, ChangeImage, DELETE_IMAGE, IMAGE, IMAGES, ImageKind,
+    self, ADD_IMAGE, AddImage, CHANGE_IMAGE, ChangeImage, DELETE_IMAGE, DeleteImage, IMAGE, IMAGES, ImageKind,
 };
 use holdfast_api::size::show;
 
@@ -93,14 +93,17 @@ receives the request. A URL can point to an ISO, raw or qcow2 image.")]
         #[arg(long)]
         kind: Kind,
     },
-    /// Delete an image; virtual machines created from it are not affected
+    /// Move an image to the bin; virtual machines created from it are not affected
     #[command(after_help = "Examples:
   holdfast image rm debian
-  holdfast image rm debian --yes")]
+  holdfast image rm debian --now --yes")]
     Rm {
         /// Image name
         #[arg(value_parser = value::object)]
         name: String,
+        /// Delete it permanently, without keeping it in the bin
+        #[arg(long)]
+        now: bool,
     },
 }
 
@@ -170,13 +173,10 @@ impl Image {
                 output::done(context.json(), &image, &text)
             }
 
-            Image::Rm { name } => {
-                let done = context.ask(&DELETE_IMAGE, &name)?;
-                output::done(
-                    context.json(),
-                    &done,
-                    &format!("Image {name} is deleted.{}", crate::bin::deleted_text(&done)),
-                )
+            Image::Rm { name, now } => {
+                let done = context.query(&DELETE_IMAGE, &name, &DeleteImage { now })?;
+                let sequel = crate::bin::deleted_text(&done) + &crate::bin::losses_text(&done.losses);
+                output::done(context.json(), &done, &format!("Image {name} is deleted.{sequel}"))
             }
         }
     }

@@ -4,8 +4,8 @@ import { objectPath } from "../shared/api.js";
 import { type Field, openDialog } from "../shared/dialog.js";
 import { cluster, hostName } from "../shared/store.js";
 import type { Deleted, Image } from "../shared/types.js";
-import { freedNote } from "./protection.js";
-import { leavePage, poolField } from "./shared.js";
+import { backupActions } from "./protection.js";
+import { PERMANENTLY, binNotice, deletedNote, leavePage, poolField } from "./shared.js";
 import { beginUpload } from "./upload.js";
 
 const KINDS: [string, string][] = [["iso", "ISO, for a CD-ROM drive"], ["disk", "disk"]];
@@ -38,13 +38,14 @@ export const imageActions: Action<Image>[] = [
         verb: "Change", request: (values) => ["PATCH", objectPath("images", image), values, image],
       }),
   },
+  ...backupActions<Image>("image", (image) => !image.task),
   {
     label: "Delete…", role: "admin", isDangerous: true,
     run: (image) =>
       openDialog({
-        title: `Delete the image ${image.name}?`, verb: "Delete",
-        request: () => ["DELETE", objectPath("images", image)],
-        done: (deleted: Deleted) => (leavePage(`/images/${image.name}`, "/images"), freedNote(`Image ${image.name} is deleted`, deleted)),
+        title: `Delete the image ${image.name}?`, about: binNotice("image"), fields: [PERMANENTLY], verb: "Delete",
+        request: ({ now }) => ["DELETE", `${objectPath("images", image)}?now=${now}`],
+        done: (deleted: Deleted) => (leavePage(`/images/${image.name}`, "/images"), deletedNote(image.name, deleted)),
       }),
   },
 ];

@@ -32,7 +32,7 @@ function Policies() {
   const policies = useList<BackupPolicy>("/backup-policies");
   return (
     <Table title="Backup policies" rows={policies.is ?? []} id={(policy) => policy.name} sort="policy" tools={<Creations of="backup-policy" />} texts
-      empty={policies.is ? "No policies yet. A policy backs up many VMs and volumes regularly." : <Text of={policies.wrong?.message ?? "Loading…"} />}
+      empty={policies.is ? "No policies yet. A policy backs up many VMs, volumes and images regularly." : <Text of={policies.wrong?.message ?? "Loading…"} />}
       act={(policy) => <ActionButtons of={policyActions} it={policy} name={policy.name} />}
       columns={[
         { title: "Policy", by: (policy) => policy.name },

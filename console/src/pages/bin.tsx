@@ -1,4 +1,4 @@
-// The bin: deleted volumes and VMs that can be restored, and deleted data that clones keep in use.
+// The bin: deleted volumes, VMs and images that can be restored, and deleted data that clones keep in use.
 import { freedNote, holderText, noun, pathOf } from "../actions/protection.js";
 import { type Action, ActionButtons } from "../shared/action.js";
 import { useAnswer, useList } from "../shared/answer.js";
@@ -20,7 +20,7 @@ const entryActions: Action<BinEntry>[] = [
     run: ({ id, type, name }) =>
       openDialog({
         title: `Restore ${name}`,
-        about: `The ${noun(type)} returns with its snapshots, but without its snapshot schedule.${type === "vm" ? " It is stopped." : ""}`,
+        about: `The ${noun(type)} returns with its snapshots and their schedule.${type === "vm" ? " It is stopped." : ""}`,
         fields: !may("admin") ? [] : [
           { name: "name", label: "Name", value: name, required: true },
           ...(type === "vm" ? [{ name: "new_identity", label: "New MAC addresses and UUID", kind: "check" as const }] : []),
@@ -70,7 +70,7 @@ function HeldSpace({ entries }: { entries?: number }) {
 
 export function Bin() {
   // Also reload each minute: the watch stream does not report that an entry has expired.
-  const entries = useList<BinEntry>("/bin", [all("volume").length, all("vm").length, minute.value]);
+  const entries = useList<BinEntry>("/bin", [all("volume").length, all("vm").length, all("image").length, minute.value]);
   return (
     <>
       <Table title="Bin" rows={entries.is ?? []} id={(entry) => entry.id} sort="-deleted"
@@ -84,7 +84,7 @@ export function Bin() {
           { title: "Expires", by: (entry) => entry.expires_ms, show: (entry) => time(entry.expires_ms), right: true, wide: true },
           { title: "Held by", by: (entry) => holdersText(entry.held_by), wide: true },
         ]} />
-      <p class="empty">Deleted volumes and VMs stay here for 7 days.</p>
+      <p class="empty">Deleted volumes, VMs and images stay here for 7 days.</p>
       {may("viewer") && <HeldSpace entries={entries.is?.length} />}
     </>
   );

@@ -1,13 +1,14 @@
 // The list of images, and the page of an image with the VMs that use it.
 import { settingFacts } from "../actions/vm-settings.js";
-import { ActionMenu, Creations } from "../shared/action.js";
+import { ActionMenu, Buttons, Creations } from "../shared/action.js";
 import { bytes } from "../shared/format.js";
 import { limitsText } from "../shared/load.js";
 import { Age, NotFound, State } from "../shared/parts.js";
-import { all, one } from "../shared/store.js";
+import { all, may, one } from "../shared/store.js";
 import { Table } from "../shared/table.js";
 import type { Image, Template } from "../shared/types.js";
 import { Card, ObjectPage } from "./object.js";
+import { BackupSummary } from "./snapshots.js";
 import { UsedBy } from "./vm-list.js";
 
 const kind = (image: Image) => (image.template ? "template" : image.kind === "iso" ? "ISO" : "disk");
@@ -58,6 +59,9 @@ export function ImagePage({ name }: { name: string }) {
   if (!image) return <NotFound what="image" name={name} list="/images" />;
   return (
     <ObjectPage type="image" it={image} name={name} state={state(image)}
-      tabs={{ summary: <SummaryTab image={image} />, hardware: image.template && <HardwareTab of={image.template} /> }} />
+      tabs={{
+        summary: <SummaryTab image={image} />, hardware: image.template && <HardwareTab of={image.template} />,
+        backups: may("viewer") && <BackupSummary of={{ type: "image", name, id: image.id }} tools={<Buttons of="image" it={image} part="backups" />} />,
+      }} />
   );
 }

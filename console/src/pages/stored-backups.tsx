@@ -57,6 +57,7 @@ const backupActions: Action<Listed>[] = [
   { label: "Verify", role: "operator", order: (backup) => ["POST", `${targetPath(backup.listedIn)}/verify`, `Reading backup ${shortId(backup)} back`, { backup: backup.id }] },
   {
     label: "Restore in place…", role: "admin", route: "POST /backup-targets/{target}/backups/{backup}/restore", vm: nameOfVm, isDangerous: true,
+    fits: (backup) => backup.type !== "image",
     run: (backup) =>
       openDialog({
         title: `Overwrite ${backup.name_reused ? "the VM that was once named " : ""}${backup.name}?`, about: `${describe(backup)} is restored. The disks must not be in use.`,
@@ -106,13 +107,13 @@ function useStoredBackups(only?: Named) {
   return { is: targets && { backups, failures, hasTargets: names.length > 0 }, wrong, awaited: names.filter((name) => !answers.has(name)) };
 }
 
-/** Lists the backups of one VM or volume, or all of them. The list of all is a whole page. */
+/** Lists the backups of one VM, volume or image, or all of them. The list of all is a whole page. */
 export function StoredBackups({ of }: { of?: Named }) {
   const { is, wrong, awaited } = useStoredBackups(of);
   const empty = !is || awaited.length ? <Text of={wrong?.message ?? "Loading…"} />
     : is.failures.length ? "No backups could be listed."
     : !may("viewer") || (of && is.hasTargets) ? "No backups yet."
-    : is.hasTargets ? "No backups yet. Start one on the page of a VM or a volume."
+    : is.hasTargets ? "No backups yet. Start one on the page of a VM, a volume or an image."
     : <>No backups yet. To store one, first <a href="/backups?tab=targets">add a target</a>.</>;
   return (
     <>

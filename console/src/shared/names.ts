@@ -4,7 +4,7 @@ import { all } from "./store.js";
 
 const sorted = (names: string[]) => [...new Set(names)].sort(new Intl.Collator("en", { numeric: true }).compare);
 
-export const namesOf = (type: "vm" | "volume") => sorted(all(type).map(({ name }) => name));
+export const namesOf = (type: "vm" | "volume" | "image") => sorted(all(type).map(({ name }) => name));
 export const tagNames = () => sorted(all("vm").flatMap((vm) => vm.tags ?? []));
 export const domainNames = () => sorted(all("host").flatMap((host) => host.failure_domain ?? []));
 

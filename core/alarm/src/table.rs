@@ -377,7 +377,7 @@ codes! {
         advice: "`holdfast backup status` shows why the last attempt failed",
     }
     BackupMissing = "backup-missing", Warning after 0 s, Healthy {
-        title: "Virtual machines have no verified backup",
+        title: "Virtual machines, volumes or images have no verified backup",
         impact: "Their data may exist only in this cluster.",
         advice: "see `holdfast backup status`; cover them with `holdfast backup policy add NAME --all`, and give \
             the policy exceptions for those that need no backup",

@@ -175,7 +175,9 @@ pub fn describe(
         }
 
         if old.all_vms_except.is_some() && new.is_none_or(|new| new.all_vms_except.is_none()) {
-            sentences.push(format!("Policy {name} will no longer cover future virtual machines."));
+            sentences.push(format!(
+                "Policy {name} will no longer cover future virtual machines, volumes and images."
+            ));
         }
 
         let is_kept =

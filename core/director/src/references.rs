@@ -4,7 +4,7 @@
 //! before the deletion.
 
 use alloc::{format, string::String, vec::Vec};
-use holdfast_cluster::{BackupPolicy, ClusterMap, RuleBook, RuleKind, StartGraph, Subject, Vm};
+use holdfast_cluster::{BackupPolicy, ClusterMap, Format, RuleBook, RuleKind, StartGraph, Subject, Vm};
 use holdfast_types::{HostId, VmId};
 
 /// The kind of object that holds a reference.
@@ -32,7 +32,7 @@ pub struct Reference {
 const BY_TAG: &str = "It selects by tag, so a new VM with that tag takes the place.";
 const BY_IDENTITY: &str = "A new one of the same name does not take the place.";
 
-/// Returns the references to a volume, or to a VM and the volumes that are deleted with it.
+/// Returns the references to a volume or an image, or to a VM and the volumes that are deleted with it.
 pub fn to_subject(map: &ClusterMap, subject: Subject) -> Vec<Reference> {
     let mut all = to_data(map, subject);
     if let Subject::Vm(id) = subject
@@ -48,10 +48,8 @@ pub fn to_subject(map: &ClusterMap, subject: Subject) -> Vec<Reference> {
 fn to_data(map: &ClusterMap, subject: Subject) -> Vec<Reference> {
     let what = map.describe(subject);
     let of_policy = |(name, policy): (&String, &BackupPolicy)| {
-        let is_left_out = match subject {
-            Subject::Vm(vm) => policy.all_vms_except.as_ref().is_some_and(|except| except.contains(&vm)),
-            Subject::Volume(volume) => policy.excluded_disks.contains(&volume),
-        };
+        let is_excluded = matches!(subject, Subject::Volume(id) if policy.excluded_disks.contains(&id));
+        let is_left_out = is_excluded || policy.excepts(subject);
         let text = if policy.covers(map, subject) {
             format!("Backup policy {name} no longer covers {what}. {}", successor_in(map, policy, subject))
         } else if is_left_out {
@@ -63,17 +61,21 @@ fn to_data(map: &ClusterMap, subject: Subject) -> Vec<Reference> {
     };
     let policies = map.backup_policies.iter().filter_map(|(name, policy)| of_policy((name, policy)));
 
+    let sequel = if map.format >= Format::V0_3 { "returns only with it" } else { "does not return" };
     let schedule = map.snapshot_schedules.contains_key(&subject).then(|| Reference {
         holder: Holder::SnapshotSchedule,
         name: map.name_of(subject).unwrap_or_default().into(),
-        text: format!("The snapshot schedule of {what} ends, and does not return from the bin."),
+        text: format!("The snapshot schedule of {what} ends, and {sequel} from the bin."),
     });
     policies.chain(schedule).collect()
 }
 
 /// Says whether a policy that covers the subject would cover its replacement.
 fn successor_in(map: &ClusterMap, policy: &BackupPolicy, subject: Subject) -> &'static str {
-    let Subject::Vm(id) = subject else { return BY_IDENTITY };
+    let Subject::Vm(id) = subject else {
+        let is_among_all = policy.all_vms_except.is_some() && map.is_standalone(subject);
+        return if is_among_all { "It covers every new volume and image." } else { BY_IDENTITY };
+    };
     if policy.all_vms_except.is_some() {
         "It covers every new VM."
     } else if map.vms.get(&id).is_some_and(|vm| !vm.labels.tags.is_disjoint(&policy.tags)) {

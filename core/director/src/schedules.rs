@@ -36,8 +36,8 @@ pub fn due_backup_job(map: &ClusterMap, host: HostId, now: UnixSeconds) -> Optio
     // pauses after a success and after a failure.
     let up = hosts_up(map);
     let mut jobs: Vec<(u64, BackupJob)> = Vec::new();
-    for subject in map.backup_subjects().filter(|subject| host_for(map, *subject, &up) == Some(host)) {
-        for plan in map.backup_plans(subject).filter(|plan| open_targets.contains(&plan.target)) {
+    for (subject, plan) in map.all_backup_plans() {
+        if open_targets.contains(&plan.target) && host_for(map, subject, &up) == Some(host) {
             let attempt = plan.state.and_then(|state| state.attempt.as_deref());
             let retry = next(attempt, now, 0, RETRY_SECONDS.min(plan.schedule.every_seconds));
             let due = plan.due(map.moment(now)).0.max(retry);
@@ -142,7 +142,7 @@ fn hosts_up(map: &ClusterMap) -> Vec<HostId> {
 fn host_for(map: &ClusterMap, subject: Subject, up: &[HostId]) -> Option<HostId> {
     let (host, number) = match subject {
         Subject::Vm(id) => (map.vms.get(&id)?.run.map(|run| run.host), id.0),
-        Subject::Volume(id) => (None, id.0),
+        Subject::Volume(id) | Subject::Image(id) => (None, id.0),
     };
     host.filter(|host| up.contains(host)).or_else(|| up.get(number as usize % up.len().max(1)).copied())
 }

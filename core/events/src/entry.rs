@@ -35,11 +35,12 @@ impl From<Severity> for EventLevel {
     }
 }
 
-/// A VM or a volume, by name.
+/// A VM, a volume or an image, by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Object {
     Vm(String),
     Volume(String),
+    Image(String),
 }
 
 impl Display for Object {
@@ -47,6 +48,7 @@ impl Display for Object {
         match self {
             Self::Vm(name) => write!(f, "virtual machine {name}"),
             Self::Volume(name) => write!(f, "volume {name}"),
+            Self::Image(name) => write!(f, "image {name}"),
         }
     }
 }
@@ -138,6 +140,7 @@ impl Entry {
         match object.into() {
             Some(Object::Vm(name)) => self.about("vm", name),
             Some(Object::Volume(name)) => self.about("volume", name),
+            Some(Object::Image(name)) => self.about("image", name),
             None => self,
         }
     }

@@ -1,4 +1,4 @@
-//! Overdue backups, and VMs without a verified backup.
+//! Overdue backups, and VMs, volumes and images without a verified backup.
 //!
 //! Each kind is one problem of the cluster, because one target that fails can affect thousands of VMs.
 
@@ -8,7 +8,7 @@ use holdfast_alarm::{self as alarm, Code, Problem};
 use holdfast_cluster::{ClusterMap, Moment, Subject, UnixSeconds};
 use holdfast_types::text::name_some;
 
-/// Time for the first backup of a new VM or in a first target, and for the daily check after it.
+/// Time for the first backup of a new object or in a first target, and for the daily check after it.
 const FIRST_BACKUP_SECONDS: u64 = 2 * 24 * 3600;
 /// Age up to which a backup counts if no plan renews it. With a plan, an old backup is overdue instead.
 const UNPLANNED_SECONDS: u64 = 30 * 24 * 3600;
@@ -26,19 +26,13 @@ pub(crate) fn problem_of_all<T>(code: Code, all: &[T], what: String) -> Option<P
 }
 
 fn overdue(map: &ClusterMap, now: Moment) -> Option<Problem> {
-    let late = |subject| {
-        Some((
-            subject,
-            map.backup_plans(subject).find(|plan| {
-                plan.is_overdue(now) && !is_catching_up(map, Code::BackupOverdue, plan.schedule, now.date)
-            })?,
-        ))
-    };
-    let all: Vec<_> = map
-        .backup_subjects()
-        .filter_map(late)
-        .filter(|(subject, _)| map.has_data_to_back_up(*subject))
-        .collect();
+    let mut all = Vec::from_iter(map.all_backup_plans().filter(|(subject, plan)| {
+        plan.is_overdue(now)
+            && !is_catching_up(map, Code::BackupOverdue, plan.schedule, now.date)
+            && map.has_data_to_back_up(*subject)
+    }));
+    all.dedup_by_key(|(subject, _)| *subject);
+
     let error = all.iter().find_map(|(_, plan)| plan.state?.attempt.as_ref()?.error.as_ref());
     let cause = error.map(|error| format!(": {error}")).unwrap_or_default();
     let names = all.iter().map(|(subject, plan)| format!("{} to {}", map.describe(*subject), plan.target));
@@ -64,19 +58,26 @@ fn missing(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
             && map.has_data_to_back_up(subject)
             && !map.is_excepted_from_backups(subject)
     };
-    let all: Vec<_> = map
-        .real_vms()
-        .filter(|vm| !is_new(vm.created) && !vm.awaits_last_run() && lacks(Subject::Vm(vm.id)))
-        .collect();
-    let names = name_some(all.iter().map(|vm| vm.name.clone()), MAX_NAMED);
+
+    let vms = map.real_vms().filter(|vm| !is_new(vm.created) && !vm.awaits_last_run());
+    let mut all = Vec::from_iter(vms.filter(|vm| lacks(Subject::Vm(vm.id))).map(|vm| vm.name.clone()));
+    let needs_backup = |subject: &Subject| match *subject {
+        Subject::Volume(id) => map.volumes.get(&id).is_some_and(|volume| !is_new(volume.created)),
+        Subject::Image(id) => map.image(id).is_some_and(|it| !is_new(it.created) && !it.is_downloaded()),
+        Subject::Vm(_) => false,
+    };
+    let others = map.standalone_subjects().into_iter().filter(needs_backup);
+    all.extend(others.filter(|subject| lacks(*subject)).map(|subject| map.describe(subject)));
+
+    let names = name_some(&all, MAX_NAMED);
     problem_of_all(Code::BackupMissing, &all, format!("there is no recent, verified backup of {names}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_cluster::{BackupCommand, BackupPolicy, Command, Vm, VmDisk, VmSpec};
-    use holdfast_types::VmId;
+    use holdfast_cluster::{BackupCommand, BackupPolicy, Command, Format, Image, Vm, VmDisk, VmSpec, Volume};
+    use holdfast_types::{VmId, VolumeId};
 
     #[test]
     fn a_missing_backup_is_reported_unless_the_vm_is_new_or_excepted_or_there_is_no_target() {
@@ -108,5 +109,46 @@ mod tests {
             assert_eq!(missing(&map, now), None);
         }
         assert!(missing(&map, UnixSeconds(UNPLANNED_SECONDS)).unwrap().summary.contains("web"));
+    }
+
+    fn volume(id: VolumeId, name: &str) -> Volume {
+        Volume {
+            id,
+            name: name.into(),
+            size: 1 << 20,
+            pool: "default".into(),
+            copies: 1,
+            unique_id: 1,
+            created: UnixSeconds(0),
+            former_name: None,
+            space: Default::default(),
+            departures: Default::default(),
+            clients: Vec::new(),
+            has_inherited_clients: false,
+        }
+    }
+
+    #[test]
+    fn a_volume_and_an_image_need_a_backup_unless_they_are_excepted_or_downloaded() {
+        let mut map = ClusterMap { format: Format::V0_3, ..ClusterMap::default() };
+        map.backup_targets.entry("nas".into()).or_default();
+        for (id, name) in (1..).map(VolumeId).zip(["lun", "scratch", "gold", "upload", "debian"]) {
+            map.volumes.insert(id, volume(id, name));
+        }
+        let sources =
+            [("gold", "virtual machine web"), ("upload", "a.iso"), ("debian", "https://example.org/a")];
+        for (volume, (name, source)) in (3..).map(VolumeId).zip(sources) {
+            let image = Image { name: name.into(), volume, source: source.into(), ..Image::default() };
+            map.images.insert(name.into(), image.into());
+        }
+
+        let excepted_data = [Subject::Volume(VolumeId(2))].into();
+        let policy =
+            BackupPolicy { all_vms_except: Some([].into()), excepted_data, ..BackupPolicy::default() };
+        map.backup_policies.insert("nightly".into(), policy.into());
+
+        let found = missing(&map, UnixSeconds(FIRST_BACKUP_SECONDS)).unwrap();
+        assert!(["volume lun", "image gold", "image upload"].iter().all(|it| found.summary.contains(it)));
+        assert_eq!(found.affected, 3, "{}", found.summary);
     }
 }

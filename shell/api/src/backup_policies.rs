@@ -9,8 +9,8 @@ use crate::snapshots::{Schedule, SubjectType};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A schedule of backups for many virtual machines and volumes. A change that repeats `id` or `revision` is refused
-/// if the policy has others by now.
+/// A schedule of backups for many virtual machines, volumes and images. A change that repeats `id` or `revision` is
+/// refused if the policy has others by now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BackupPolicy {
@@ -26,12 +26,19 @@ pub struct BackupPolicy {
     pub target: String,
     /// The interval and the retention.
     pub schedule: Schedule,
-    /// True to cover all virtual machines, including future ones.
+    /// True to cover all virtual machines, all volumes that belong to none, and all images and templates, including future
+    /// ones.
     #[serde(default)]
     pub all: bool,
     /// The virtual machines that `all` leaves out.
     #[serde(default)]
     pub except: Vec<String>,
+    /// The volumes that `all` leaves out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_volumes: Vec<String>,
+    /// The images and templates that `all` leaves out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_images: Vec<String>,
     /// The virtual machines to cover, unless `all` is set.
     #[serde(default)]
     pub vms: Vec<String>,
@@ -41,6 +48,9 @@ pub struct BackupPolicy {
     /// The volumes to cover.
     #[serde(default)]
     pub volumes: Vec<String>,
+    /// The images and templates to cover.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<String>,
     /// The disks that backups of virtual machines leave out, by the names of their volumes.
     #[serde(default)]
     pub exclude_disks: Vec<String>,
@@ -58,7 +68,7 @@ pub struct BackupChange {
     pub losses: Vec<String>,
 }
 
-/// The state of the backups of a volume or a virtual machine in one target.
+/// The state of the backups of a virtual machine, a volume or an image in one target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupStatus {
     /// The kind of object.
@@ -66,11 +76,11 @@ pub struct BackupStatus {
     pub subject_type: SubjectType,
     /// The object's name.
     pub name: String,
-    /// Name of the target; null for a virtual machine that is not backed up.
+    /// Name of the target; null for an object that is not backed up.
     pub target: Option<String>,
     /// Names of the policies that cover the object.
     pub policies: Vec<String>,
-    /// True if a policy excepts the virtual machine, and nothing else covers it.
+    /// True if a policy excepts the object, and nothing else covers it.
     pub excepted: bool,
     /// Time of the content of the last backup.
     pub last_ms: Option<u64>,
@@ -107,6 +117,6 @@ pub const REMOVE_BACKUP_POLICY: Endpoint<String, Empty, Empty, BackupChange> =
         .dangerous(&[Danger::disruptive("Policy {name} makes no more backups."), Danger::LOSSES]);
 pub const BACKUP_STATUS: Endpoint<(), ListQuery, Empty, List<BackupStatus>> = Endpoint::get(
     "/v1/backups",
-    "List all virtual machines, and the volumes that are backed up, once for each target",
+    "List the backup state of all virtual machines, standalone volumes and images, once for each target",
 )
 .scoped(Scope::Filtered);

@@ -163,7 +163,7 @@ pub struct NewBackupTarget {
     pub password: Option<String>,
 }
 
-/// A complete backup of a volume or a virtual machine.
+/// A complete backup of a virtual machine, a volume or an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Backup {
     /// ID of the restic snapshot.
@@ -240,8 +240,8 @@ pub struct TargetReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateBackup {
-    /// Name of a virtual machine or, if there is none, of a volume. `volume:NAME` always means the volume.
-    /// `vm:id:ID` and `volume:id:ID` give an ID.
+    /// Name of a virtual machine, or else of a volume, or else of an image or template. `volume:NAME` and `image:NAME`
+    /// choose the type. `vm:id:ID`, `volume:id:ID` and `image:id:ID` give an ID.
     pub name: String,
 }
 
@@ -249,7 +249,7 @@ pub struct CreateBackup {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreBackup {
-    /// Name of the new volume or stopped virtual machine, or of the one to overwrite. A restore in place
+    /// Name of the new volume, image or stopped virtual machine, or of the one to overwrite. A restore in place
     /// without a name overwrites the original, whatever its name is now.
     #[serde(default)]
     pub name: Option<String>,
@@ -298,7 +298,7 @@ pub struct RestoreReport {
     /// The CD-ROMs that are left out, because this cluster has no image with their name.
     #[serde(default)]
     pub missing_cdroms: Vec<String>,
-    /// Name of the restored volume or virtual machine.
+    /// Name of the restored object.
     pub name: Option<String>,
     /// The snapshot with the content from before a restore in place, and before its failed attempts.
     pub snapshot: Option<String>,
@@ -377,7 +377,7 @@ pub const BACKUPS: Endpoint<String, ListQuery, Empty, List<Backup>> =
 pub const CREATE_BACKUP: Endpoint<String, Empty, CreateBackup, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/backups",
     Role::Operator,
-    "Back up a virtual machine or a volume; the result of the task is a BackupReport",
+    "Back up a virtual machine, a volume or an image; the result of the task is a BackupReport",
 )
 .starts_task()
 .harmless()

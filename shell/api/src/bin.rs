@@ -1,4 +1,4 @@
-//! API types and endpoints for the bin, which keeps deleted volumes and VMs for a while.
+//! API types and endpoints for the bin, which keeps deleted volumes, VMs and images for a while.
 
 use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role, Scope};
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of holders that a message names.
 const MAX_SHOWN_HOLDERS: usize = 8;
 
-/// A deleted volume or virtual machine that can be restored.
+/// A deleted volume, virtual machine or image that can be restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BinEntry {
     /// Entry ID.
@@ -127,7 +127,7 @@ pub struct RestoreFromBin {
 }
 
 pub const BIN: Endpoint<(), ListQuery, Empty, List<BinEntry>> =
-    Endpoint::get("/v1/bin", "List deleted volumes and virtual machines, oldest first")
+    Endpoint::get("/v1/bin", "List deleted volumes, virtual machines and images, oldest first")
         .scoped(Scope::Filtered);
 pub const RESTORE_FROM_BIN: Endpoint<String, Empty, RestoreFromBin, BinEntry> = Endpoint::post(
     "/v1/bin/{entry}/restore",

@@ -133,6 +133,16 @@ pub struct ChangeImage {
     pub kind: ImageKind,
 }
 
+/// The options of an image's deletion.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeleteImage {
+    /// Delete permanently, without keeping anything in the bin. This is implied until the upgrade to version 0.3 is
+    /// confirmed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub now: bool,
+}
+
 /// A request to begin the upload of an image. Its `source` is required, and is the name of the client's file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BeginUpload {
@@ -194,12 +204,13 @@ pub const ADD_IMAGE: Endpoint<(), Empty, AddImage, Task> =
     Endpoint::post("/v1/images", Role::Admin, "Create an image from a file, a URL or a virtual machine")
         .starts_task()
         .harmless();
-pub const DELETE_IMAGE: Endpoint<String, Empty, Empty, Deleted> = Endpoint::delete(
+pub const DELETE_IMAGE: Endpoint<String, DeleteImage, Empty, Deleted> = Endpoint::delete(
     "/v1/images/{image}",
     Role::Admin,
-    "Delete an image; virtual machines created from it are not affected",
+    "Move an image to the bin, or delete it permanently; virtual machines created from it are not affected",
 )
 .dry_run()
-.dangerous(&[Danger::irreversible(
-    "Image {image} is deleted permanently. VMs that were created from it are not affected.",
-)]);
+.dangerous(&[
+    Danger::disruptive("Image {image} is deleted. VMs that were created from it are not affected."),
+    Danger::irreversible("The bin does not keep image {image}.").when("now"),
+]);

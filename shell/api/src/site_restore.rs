@@ -22,7 +22,7 @@ pub struct RestoreSite {
     pub pool: Option<String>,
     /// Number of copies. Defaults to $copies; outside `default` to the original's.
     pub copies: Option<u8>,
-    /// Names of the virtual machines and volumes to leave out.
+    /// Names of the virtual machines, volumes and images to leave out.
     pub except: Vec<String>,
     /// True to ignore the last request, and to bring back what was restored and then deleted here.
     pub afresh: bool,
@@ -49,7 +49,7 @@ pub struct SitePlan {
     pub adopted: bool,
     /// The networks, pools and other settings that the restore creates, in words.
     pub settings: Vec<String>,
-    /// The virtual machines and volumes, in the order of their restore.
+    /// The virtual machines, volumes and images, in the order of their restore.
     pub objects: Vec<SiteObject>,
     /// The space in each pool that gets data.
     pub space: Vec<PoolSpace>,
@@ -59,7 +59,7 @@ pub struct SitePlan {
     pub warnings: Vec<String>,
 }
 
-/// A virtual machine or a volume of a site.
+/// A virtual machine, a volume or an image of a site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SiteObject {
     /// The kind of object.
@@ -67,7 +67,7 @@ pub struct SiteObject {
     pub subject_type: SubjectType,
     /// The object's name.
     pub name: String,
-    /// Start priority; null for a volume.
+    /// Start priority; null for a volume or an image.
     pub priority: Option<u8>,
     /// True if the virtual machine was meant to run.
     pub ran: bool,

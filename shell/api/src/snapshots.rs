@@ -19,6 +19,8 @@ pub enum SubjectType {
     Volume,
     /// A virtual machine with all its disks.
     Vm,
+    /// An image, or a template with all its disks.
+    Image,
 }
 
 /// The reason why a snapshot was taken.
@@ -289,12 +291,14 @@ impl SubjectType {
         match self {
             SubjectType::Volume => Object::Volume(name.into()),
             SubjectType::Vm => Object::Vm(name.into()),
+            SubjectType::Image => Object::Image(name.into()),
         }
     }
 
+    /// Returns the endpoints for snapshots. Those of an image are reached through its volumes.
     pub fn endpoints(self) -> &'static Endpoints {
         match self {
-            SubjectType::Volume => &OF_VOLUME,
+            SubjectType::Volume | SubjectType::Image => &OF_VOLUME,
             SubjectType::Vm => &OF_VM,
         }
     }
@@ -303,14 +307,16 @@ impl SubjectType {
         match self {
             SubjectType::Volume => ObjectType::Volume,
             SubjectType::Vm => ObjectType::Vm,
+            SubjectType::Image => ObjectType::Image,
         }
     }
 
-    /// Returns the word for commands: `volume` or `vm`.
+    /// Returns the word for commands: `volume`, `vm` or `image`.
     pub const fn command(self) -> &'static str {
         match self {
             SubjectType::Volume => "volume",
             SubjectType::Vm => "vm",
+            SubjectType::Image => "image",
         }
     }
 }

@@ -52,6 +52,8 @@ const START: &str = "vm start {vm}";
 const RESIZE: &str = "vm set {vm} --memory {memory} --overcommit";
 const SNAPSHOT: &str = "vm snapshot create {vm} {new}";
 const BACKUP: &str = "backup create {vm}";
+const IMAGE: &str = "image add {new} /run/blank.raw";
+const IMAGE_BACKUP: &str = "backup create image:{new}";
 const VOLUME: &str = "volume create {new} --size 8M";
 const VOLUME_SNAPSHOT: &str = "volume snapshot create {new} {new}";
 const SPARE_VM: &str = "vm run blank {new} --memory 512M --overcommit";
@@ -116,8 +118,9 @@ pub const THEMES: [(Theme, &[Operation]); 7] = [
     (Theme::Objects, &[
         play("create", "vm create blank {new} --memory 512M --full-copy --overcommit").regret(CANCEL),
         play("import", "vm import /run/old.xml --name {new} --new-identity --overcommit").regret(CANCEL),
-        play("image", "image add {new} /run/blank.raw").regret("image rm {new}"),
+        play("image", IMAGE).regret("image rm {new}"),
         play("template", "image add {new} --from-vm {new}").before(&[STOPPED_VM]).regret(CANCEL),
+        play("image-rm", "image rm {new}").before(&[IMAGE]).regret("bin restore {new}"),
         play("cloud-init", "vm cloud-init set {new} --name-servers 192.0.2.53").before(&[STOPPED_VM]),
         play("rename", "vm rename {vm} {new}"),
         play("rm", "vm rm {new} --force").before(&[SPARE_VM]).regret("bin restore {new}"),
@@ -144,6 +147,8 @@ pub const THEMES: [(Theme, &[Operation]); 7] = [
         play("backup", BACKUP).regret(CANCEL),
         play("restore", "backup restore {vm} --as {new} --new-identity").before(&[BACKUP]).regret(CANCEL),
         play("restore-in-place", "backup restore {vm} --in-place").before(&[BACKUP, "vm stop {vm}"]).regret(START),
+        play("image-backup", IMAGE_BACKUP).before(&[IMAGE]).regret("image rm {new}"),
+        play("image-restore", "backup restore {new}").before(&[IMAGE, IMAGE_BACKUP, "image rm {new} --now"]).regret(CANCEL),
         play("rehearse", "backup rehearse {vm} --wait 10s").before(&[BACKUP]).regret(CANCEL),
         play("verify", "backup verify {vm}").before(&[BACKUP]),
         play("verify-all", "backup verify --all").before(&[BACKUP]),

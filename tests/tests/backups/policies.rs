@@ -16,10 +16,7 @@ fn each_target_has_its_own_policy_and_its_own_base() {
     crate::histories::add_cheap_target(&cluster, "far", &cluster.folder().join("far"));
 
     for name in ["nas", "far"] {
-        cluster.run(
-            1,
-            &format!("backup policy add {name} --all --volumes demo --target {name} --every 300d --keep 2"),
-        );
+        cluster.run(1, &format!("backup policy add {name} --all --target {name} --every 300d --keep 2"));
     }
     until("both targets have a backup", LIMIT, || {
         let all = cluster.json(1, &["backup", "status"]);

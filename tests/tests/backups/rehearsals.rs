@@ -1,13 +1,14 @@
 //! Tests rehearsals with a real guest and its agent.
 
 use crate::histories::add_cheap_target;
+use crate::status;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use serde_json::{Value, json};
 
 fn rehearsals(cluster: &Cluster) -> Value {
-    cluster.json(1, &["backup", "status"])[0]["rehearsals"].take()
+    status(cluster, "web")["rehearsals"].take()
 }
 
 fn wait_until_the_copy_is_gone(cluster: &Cluster) {
@@ -29,9 +30,12 @@ fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
     cluster.run(1, "vm create agent web --memory 192M");
     add_cheap_target(&cluster, "default", &cluster.folder().join("repo"));
 
-    cluster.run(1, "backup policy add nightly --all --every 300d --keep 2");
+    cluster.run(
+        1,
+        "backup policy add nightly --all --except-volumes demo --except-images agent --every 300d --keep 2",
+    );
     assert!(cluster.run(1, "backup policy set nightly --rehearse weekly").contains("rehearses every 7d"));
-    until("the backup is stored", LIMIT, || cluster.json(1, &["backup", "status"])[0]["last_ms"].is_u64());
+    until("the backup is stored", LIMIT, || status(&cluster, "web")["last_ms"].is_u64());
     until("the backup is rehearsed", LIMIT, || rehearsals(&cluster)["last"].is_object());
     let passed = rehearsals(&cluster)["last"].take();
     assert_eq!(passed["confirmed"], true, "{passed}");

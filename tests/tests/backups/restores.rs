@@ -126,7 +126,7 @@ fn a_restore_names_all_that_is_missing_joins_no_networks_and_keeps_the_slots() {
     }
 
     run("backup policy add p --vms fw --exclude-disks cache --every 300d --keep 2");
-    until("the policy has run", LIMIT, || cluster.json(1, &["backup", "status"])[0]["attempt"].is_object());
+    until("the policy has run", LIMIT, || crate::status(&cluster, "fw")["attempt"].is_object());
 
     let before = cluster.json(1, &["vm", "show", "fw"]);
     for command in ["vm rm fw --now", "network rm office", "network rm dmz", "image rm rescue"] {
@@ -160,7 +160,7 @@ fn backups_follow_a_renamed_vm_and_a_copy_inherits_no_tags() {
     run(&format!("backup target add {}/repo", cluster.folder().display()));
     run("vm create db --disk 8M --memory 128M --tag prod");
     run("backup policy add p --tag prod --every 300d --keep 2");
-    until("the policy has run", LIMIT, || cluster.json(1, &["backup", "status"])[0]["attempt"].is_object());
+    until("the policy has run", LIMIT, || crate::status(&cluster, "db")["attempt"].is_object());
 
     run("vm rename db erp");
     run("vm clone erp db");
@@ -196,7 +196,7 @@ fn each_import_of_a_source_has_its_own_backups_and_gets_its_hardware_back() {
     let source = cluster.folder().join("source");
     holdfast_tests::esxi::write_vm(&source, "web", 1, 1);
     crate::histories::add_cheap_target(&cluster, "default", &cluster.folder().join("repo"));
-    run("backup policy add p --all --every 300d --keep 1");
+    run("backup policy add p --all --except-volumes demo --every 300d --keep 1");
 
     let import = || {
         run(&format!("vm import {} --yes", source.display()));

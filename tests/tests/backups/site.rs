@@ -53,6 +53,9 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
     run("vm run tiny web --memory 128M --priority 200");
     run("vm create tiny retired --memory 128M");
     run("vm create tiny scratch --memory 128M");
+    run("volume create spool --size 8M");
+    old.add_boot_sector("rescue", &[]);
+    run("vm set fw --cdrom rescue");
     for app in 1..=apps {
         run(&format!("vm create tiny app{app} --memory 128M"));
         old.fill(&format!("app{app}"), 0..2, app);
@@ -61,7 +64,7 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
 
     run("volume snapshot-schedule set demo --every 300d --keep 2");
     run(
-        "backup policy add p --all --except scratch --volumes demo --exclude-disks cache --every 300d --keep 1",
+        "backup policy add p --all --except scratch --except-volumes spool --exclude-disks cache --every 300d --keep 1",
     );
     wait_for_backups(&old);
 
@@ -89,7 +92,7 @@ fn assert_plan_names_all_that_is_missing(new: &Cluster) {
         "Pool default needs",
         "bridge absent0",
         "target ops",
-        "no backup of: scratch",
+        "no backup of: scratch, spool",
         "empty ones: cache",
         "stays deleted",
     ];
@@ -108,9 +111,9 @@ fn switch(from: &mut Cluster, to: &mut Cluster) {
     to.wait_healthy();
 }
 
-/// `lose_site` builds the old cluster, with the VMs `fw`, `web` and some apps, and the volume `demo`. The new cluster
-/// restores them all. It may change the repository only after it has adopted the backups, which locks the other cluster
-/// out.
+/// `lose_site` builds the old cluster, with the VMs `fw`, `web` and some apps, the volume `demo`, and three images. The new
+/// cluster restores them all. It may change the repository only after it has adopted the backups, which locks the other
+/// cluster out.
 #[test]
 fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     let vms =
@@ -140,8 +143,8 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     new.start_host(1);
     let state = || new.request(1, "GET", &format!("/v1/tasks/{}", task["id"])).unwrap_or_default();
     until("the restore ends by itself", LIMIT * (1 + vms as u32 / 10), || state()["ended_ms"].is_u64());
-    let vms_and_volume = vms + 1;
-    assert_eq!((&state()["error"], &state()["result"]["restored"]), (&Value::Null, &json!(vms_and_volume)));
+    let objects = vms + 4;
+    assert_eq!((&state()["error"], &state()["result"]["restored"]), (&Value::Null, &json!(objects)));
     println!("figure: {vms} VMs were restored in {:.0?}, including a power cut", began.elapsed());
 
     // The VM `web` has the highest priority, so its restore is the first task that follows.
@@ -155,6 +158,8 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     new.assert_content(1, VOLUME, &[(0..2, 7)]);
 
     assert_eq!(new.vm("fw")["memory"], 160 << 20, "the setting is newer than the backup");
+    assert_eq!(new.vm("fw")["cdroms"], json!(["rescue"]), "the image has returned first");
+    assert_eq!(new.json(1, &["image", "show", "gold"])["template"]["interfaces"][1]["network"], "user");
     assert_eq!(new.vm("fw")["tags"], json!(["edge"]));
     assert_eq!(new.vm("web")["start_order"]["after"], json!(["fw"]));
 
@@ -185,7 +190,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     new.run(1, "backup adopt --yes");
     assert_eq!(list(&new, "backup policy ls")[0]["exclude_disks"], json!(["cache"]));
 
-    // The adopted policy keeps one backup of each VM. Only deleted VMs get no new one, and so keep their old one.
+    // The adopted policy keeps one backup of each object. Only deleted VMs get no new one, and so keep their old one.
     wait_for_backups(&new);
     let mut kept = list(&new, "backup ls");
     kept.retain(|backup| backups_before.iter().any(|old| old["id"] == backup["id"]));

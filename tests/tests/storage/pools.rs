@@ -67,7 +67,7 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
     for line in [
         "vm rm web --now",
         "vm rm old --now",
-        "image rm base",
+        "image rm base --now",
         "volume rm restored --now --force",
         "volume rm db --force",
     ] {

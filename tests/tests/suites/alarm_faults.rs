@@ -363,7 +363,8 @@ fn a_target_that_goes_away_postpones_a_rehearsal_and_blames_no_backup() {
     cluster.stop_worker(1, || cluster.run(1, "vm ls").contains("rehearsal"));
     std::fs::rename(&folder, folder.with_file_name("away")).expect("the target is moved");
     cluster.signal_vms(1, Signal::Kill);
-    let rehearsals = || cluster.json(1, &["backup", "status"])[0]["rehearsals"].take();
+    // The first row is that of the volume.
+    let rehearsals = || cluster.json(1, &["backup", "status"])[1]["rehearsals"].take();
     until("the rehearsal gives up", NOTIFY_TIMEOUT, || rehearsals()["postponed"].is_string());
     assert!(rehearsals()["last"].is_null(), "{}", rehearsals());
 }

@@ -106,6 +106,31 @@ fn vms_from_a_template_share_its_hardware_and_nothing_of_its_identity() {
     cluster.run(1, "vm rm base --now --yes");
     cluster.run(1, "vm create gold next --overcommit");
     assert_eq!(["web-7-2", "plain-2", "next-2"].map(|it| marks(&cluster, it)), [[1, 1], [1, 1], [2, 2]]);
+
+    // The first version returns from the bin beside its successor.
+    assert!(cluster.refused(1, &["bin", "restore", "gold"]).contains("image named"));
+    cluster.run(1, "bin restore gold --as first");
+    assert_eq!(marks(&cluster, "image-first-2"), [1, 1]);
+    a_template_returns_whole_from_its_backup(&cluster);
+}
+
+fn a_template_returns_whole_from_its_backup(cluster: &Cluster) {
+    let template = || cluster.json(1, &["image", "show", "first"])["template"].take();
+    let before = template();
+    cluster.run(1, &format!("backup target add {}", cluster.folder().join("repo").display()));
+    let read = [(); 2].map(|()| cluster.json(1, &["backup", "create", "first"])["read_bytes"].as_u64());
+    assert!(read[0] > Some(0) && read[1] == Some(0), "a template is read only once: {read:?}");
+    assert!(
+        cluster.refused(1, &["backup", "restore", "first", "--in-place", "--yes"]).contains("never changes")
+    );
+
+    cluster.run(1, "image rm first --now --yes");
+    assert!(cluster.run(1, "backup restore first").contains("restored as first"));
+    assert_eq!(template(), before);
+    assert_eq!(["image-first-2", "image-first-uefi"].map(|it| marks(cluster, it)), [[1, 1], [1, 0]]);
+
+    cluster.run(1, "vm create first heir --overcommit");
+    assert_eq!((marks(cluster, "heir-2"), &data(cluster, "heir")["ssh_keys"]), ([1, 1], &json!([KEY])));
 }
 
 #[test]

@@ -97,7 +97,7 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
     );
 
     cluster.run(1, "vm rm web --now --force --yes");
-    cluster.run(1, "image rm tiny --yes");
+    cluster.run(1, "image rm tiny --now --yes");
     cluster.run(2, "backup restore web --as restored --new-identity");
 
     for (name, word) in [("copy", "bad"), ("restored", "good")] {

@@ -15,7 +15,7 @@ use holdfast_api::cluster::ObjectType;
 use holdfast_api::snapshots::Schedule;
 use std::time::Duration;
 
-/// Back up many virtual machines and volumes regularly, and delete their old backups
+/// Back up many virtual machines, volumes and images regularly, and delete their old backups
 #[derive(Subcommand)]
 pub enum Policy {
     /// Add a policy; its first backups start at once
@@ -40,6 +40,7 @@ pub enum Policy {
     #[command(after_help = "Examples:
   holdfast backup policy set nightly --keep-yearly 5 --exclude-disks db-2
   holdfast backup policy set nightly --except=
+  holdfast backup policy set nightly --except-volumes scratch --except-images installer
   holdfast backup policy set nightly --rehearse weekly
   holdfast backup policy set offsite --add-vms mail --remove-vms erp
   holdfast backup policy set offsite --keep 4 --dry-run
@@ -69,12 +70,18 @@ pub struct Settings {
     /// Policy name
     #[arg(value_parser = value::object)]
     name: String,
-    /// Cover all virtual machines, including future ones
+    /// Cover all virtual machines, standalone volumes, images and templates, including future ones
     #[arg(long)]
     all: bool,
     /// Virtual machines that --all leaves out
     #[arg(long, value_name = "VM,...", value_delimiter = ',')]
     except: Option<Vec<String>>,
+    /// Volumes that --all leaves out
+    #[arg(long, value_name = "VOLUME,...", value_delimiter = ',')]
+    except_volumes: Option<Vec<String>>,
+    /// Images and templates that --all leaves out
+    #[arg(long, value_name = "IMAGE,...", value_delimiter = ',')]
+    except_images: Option<Vec<String>>,
     /// Cover only these virtual machines
     #[arg(long, value_name = "VM,...", value_delimiter = ',', conflicts_with_all = ["all", "except"])]
     vms: Option<Vec<String>>,
@@ -84,6 +91,9 @@ pub struct Settings {
     /// Cover these volumes
     #[arg(long, value_name = "VOLUME,...", value_delimiter = ',')]
     volumes: Option<Vec<String>>,
+    /// Cover these images and templates
+    #[arg(long, value_name = "IMAGE,...", value_delimiter = ',')]
+    images: Option<Vec<String>>,
     /// Leave these disks out of the backups of their virtual machines
     #[arg(long, value_name = "VOLUME,...", value_delimiter = ',')]
     exclude_disks: Option<Vec<String>>,
@@ -116,9 +126,12 @@ impl Settings {
             schedule: self.rules.applied_to(Schedule { every_seconds, ..old.schedule }),
             all,
             except: list(self.except, if all { old.except } else { Vec::new() }),
+            except_volumes: list(self.except_volumes, if all { old.except_volumes } else { Vec::new() }),
+            except_images: list(self.except_images, if all { old.except_images } else { Vec::new() }),
             vms: list(self.vms, if all { Vec::new() } else { old.vms }),
             tags: list(self.tags, if all { Vec::new() } else { old.tags }),
             volumes: list(self.volumes, old.volumes),
+            images: list(self.images, old.images),
             exclude_disks: list(self.exclude_disks, old.exclude_disks),
             rehearse: self.rehearsals.applied_to(old.rehearse),
         }
@@ -146,6 +159,12 @@ pub struct ListEdits {
     /// No longer cover these volumes
     #[arg(long, value_name = "VOLUME,...", value_delimiter = ',')]
     remove_volumes: Vec<String>,
+    /// Cover these images and templates too
+    #[arg(long, value_name = "IMAGE,...", value_delimiter = ',')]
+    add_images: Vec<String>,
+    /// No longer cover these images and templates
+    #[arg(long, value_name = "IMAGE,...", value_delimiter = ',')]
+    remove_images: Vec<String>,
     /// Leave these disks out too
     #[arg(long, value_name = "VOLUME,...", value_delimiter = ',')]
     add_exclude_disks: Vec<String>,
@@ -163,7 +182,6 @@ impl ListEdits {
         for (what, list, add, remove) in [
             vms,
             ("policy's tags", &mut policy.tags, &self.add_tags, &self.remove_tags),
-            ("policy's volumes", &mut policy.volumes, &self.add_volumes, &self.remove_volumes),
             (
                 "excluded disks",
                 &mut policy.exclude_disks,
@@ -173,20 +191,45 @@ impl ListEdits {
         ] {
             *list = lists::edited(what, list, None, add, remove)?;
         }
+
+        let BackupPolicy { all, volumes, except_volumes, images, except_images, .. } = &mut policy;
+        for (what, named, excepted, add, remove) in [
+            ("policy's volumes", volumes, except_volumes, &self.add_volumes, &self.remove_volumes),
+            ("policy's images", images, except_images, &self.add_images, &self.remove_images),
+        ] {
+            if !*all {
+                *named = lists::edited(what, named, None, add, remove)?;
+                continue;
+            }
+
+            // A policy for everything may name volumes too, because it does not cover a VM's disk by itself.
+            let (lifted, further): (Vec<_>, Vec<_>) =
+                add.iter().cloned().partition(|it| excepted.contains(it));
+            *excepted = lists::edited(what, excepted, None, remove, &lifted)?;
+            *named = lists::edited(what, named, None, &further, &[])?;
+            named.retain(|name| !remove.contains(name));
+        }
         Ok(policy)
     }
 }
 
-/// Describes what a policy covers, such as `all VMs except scratch`.
+/// Describes what a policy covers, such as `all VMs, volumes and images (except VMs scratch)`.
 fn coverage(policy: &BackupPolicy) -> String {
     let list =
         |start: &str, names: &[String]| (!names.is_empty()).then(|| format!("{start} {}", names.join(", ")));
-    let all = policy.all.then(|| list("all VMs except", &policy.except).unwrap_or("all VMs".into()));
-    let parts: Vec<String> =
-        [all, list("VMs", &policy.vms), list("VMs tagged", &policy.tags), list("volumes", &policy.volumes)]
-            .into_iter()
-            .flatten()
-            .collect();
+    let exceptions =
+        [("VMs", &policy.except), ("volumes", &policy.except_volumes), ("images", &policy.except_images)];
+    let exceptions = Vec::from_iter(exceptions.iter().filter_map(|(start, names)| list(start, names)));
+    let but =
+        if exceptions.is_empty() { String::new() } else { format!(" (except {})", exceptions.join("; ")) };
+    let parts = [
+        policy.all.then(|| format!("all VMs, volumes and images{but}")),
+        list("VMs", &policy.vms),
+        list("VMs tagged", &policy.tags),
+        list("volumes", &policy.volumes),
+        list("images", &policy.images),
+    ];
+    let parts = Vec::from_iter(parts.into_iter().flatten());
     let without = list(", without disks", &policy.exclude_disks).unwrap_or_default();
     if parts.is_empty() { "nothing".into() } else { parts.join(" and ") + &without }
 }
@@ -292,6 +335,27 @@ mod tests {
         let named = BackupPolicy { vms: vec!["db".into(), "erp".into()], ..BackupPolicy::default() };
         let all = BackupPolicy { all: true, except: vec!["mail".into()], ..BackupPolicy::default() };
         let covered = [named, all].map(|policy| coverage(&edits.applied_to(policy).unwrap()));
-        assert_eq!(covered, ["VMs db, mail", "all VMs except erp"]);
+        assert_eq!(covered, ["VMs db, mail", "all VMs, volumes and images (except VMs erp)"]);
+    }
+
+    #[test]
+    fn a_policy_for_everything_loses_volumes_and_images_to_its_exceptions() {
+        let names = |text: &str| Vec::from_iter(text.split(' ').map(String::from));
+        let edits = ListEdits {
+            add_volumes: names("db-2 spool"),
+            remove_volumes: names("lun scratch"),
+            remove_images: names("installer"),
+            ..ListEdits::default()
+        };
+        let old = BackupPolicy {
+            all: true,
+            volumes: names("lun"),
+            except_volumes: names("spool"),
+            ..BackupPolicy::default()
+        };
+        assert_eq!(
+            coverage(&edits.applied_to(old).unwrap()),
+            "all VMs, volumes and images (except volumes lun, scratch; images installer) and volumes db-2"
+        );
     }
 }

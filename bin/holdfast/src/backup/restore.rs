@@ -11,7 +11,7 @@ use holdfast_api::size::show;
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, Client, ErrorKind};
 
-/// Restore a backup as a new volume, as a new, stopped virtual machine, or in place; or restore a whole site
+/// Restore a backup as a new volume or image, as a new, stopped virtual machine, or in place; or restore a whole site
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast backup restore web

@@ -20,7 +20,7 @@ use serde_json::json;
 #[command(next_help_heading = "Whole site")]
 #[group(conflicts_with_all = ["backup", "name", "disk", "in_place", "new_identity"])]
 pub struct SiteOptions {
-    /// Restore the networks, pools, virtual machines and volumes that the target describes; repeat it to continue
+    /// Restore the networks, pools, virtual machines, volumes and images that the target describes; repeat it to continue
     #[arg(long)]
     all: bool,
     /// Only show the plan, the space that it needs, and everything that is missing
@@ -32,7 +32,7 @@ pub struct SiteOptions {
     /// Drop the options of the last restore, which otherwise stay; bring back what was deleted here since
     #[arg(long)]
     afresh: bool,
-    /// Leave out these virtual machines and volumes, separated by commas
+    /// Leave out these virtual machines, volumes and images, separated by commas
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = value::name)]
     except: Vec<String>,
     /// Restore the site as it was before this time: '2026-12-20 03:12' in UTC, or an age such as 3d
@@ -152,7 +152,10 @@ impl SiteOptions {
 
         let mut text = section("Failures", &report.failures) + &section("Lost data", &report.losses);
         let absent = plan.objects.iter().filter(|it| it.step == SiteStep::NoBackup).count();
-        text += &format!("\n{} of {} virtual machines and volumes are here.", report.restored, report.total);
+        text += &format!(
+            "\n{} of {} virtual machines, volumes and images are here.",
+            report.restored, report.total
+        );
         if absent > 0 {
             text += &format!(" The site had {absent} more without a backup in this target.");
         }

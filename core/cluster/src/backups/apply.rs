@@ -6,8 +6,8 @@ use super::planning::{remove_policy, set_policy};
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
     Attempt, BackupCommand, BackupDamage, BackupJob, BackupTarget, BackupWork, ClusterMap, CommandError,
-    HostState, MAX_VANISHED_BACKUPS, NewTask, NewVm, ObjectType, Restored, SingleResult, StoredBackup,
-    Subject, TaskId, TaskWork, UnixSeconds, snapshots, tasks, vms, volumes,
+    HostState, MAX_VANISHED_BACKUPS, NewImage, NewTask, NewVm, ObjectType, Restored, SingleResult,
+    StoredBackup, Subject, TaskId, TaskWork, UnixSeconds, images, snapshots, tasks, vms, volumes,
 };
 use alloc::{collections::BTreeMap, format, string::String, sync::Arc, vec, vec::Vec};
 use core::mem::take;
@@ -162,10 +162,7 @@ fn confirm_password(map: &mut ClusterMap, name: String) -> Outcome {
 fn remove_target(map: &mut ClusterMap, name: String) -> Outcome {
     check_target(map, &name)?;
 
-    let exists = |subject: &Subject| match subject {
-        Subject::Vm(id) => map.vms.contains_key(id),
-        Subject::Volume(_) => map.has_data_to_back_up(*subject),
-    };
+    let exists = |subject: &Subject| map.has_subject(*subject);
     let policies = || map.backup_policies.iter().filter(|(_, policy)| policy.target == name);
     let policy = policies().find(|(_, it)| it.covers_future_vms() || it.subjects.iter().any(exists));
     let policy = policy.map(|(policy, _)| format!("policy {policy}"));
@@ -259,6 +256,11 @@ fn create(
             vms::reserve_for_task(map, volume);
             return tasks::begin(map, &task, work(vec![(volume, position)]), now);
         }
+        Restored::Image(new) => {
+            images::check_new(map, &new.name)?;
+            let volumes = images::make(map, &NewImage { task, ..NewImage::clone(&new) })?;
+            return Ok(give_last_task(map, work(volumes.into_iter().zip(0..).collect())));
+        }
     };
     let taken = || CommandError::NameTaken { what: ObjectType::Vm, name: new.name.clone() };
     let (SingleResult::Vm(vm), Changed::Yes) = vms::create(map, &new)? else { return Err(taken()) };
@@ -267,10 +269,14 @@ fn create(
     let kept = map.volumes_of(Subject::Vm(vm)).into_iter().zip(identities);
     vms::change(map, vm, |vm| (vm.hardware, vm.restored_disks) = (hardware, kept.collect()));
     map.resume_backup_plans(vm);
-    let work = work(volumes);
+    Ok(give_last_task(map, work(volumes)))
+}
+
+/// Replaces the work of the task that the creation of a VM or an image has just begun, and returns that task.
+fn give_last_task(map: &mut ClusterMap, work: TaskWork) -> TaskId {
     let task = TaskId(map.last_task);
     map.tasks.entry(task).and_modify(|task| task.make_mut().work = work);
-    Ok(task)
+    task
 }
 
 /// Records `backup` as the last one of `subject` in its target, and deletes the snapshots that only earlier backups

@@ -1,7 +1,7 @@
 //! The commands for backups.
 
 use crate::format::{Format, Handling};
-use crate::{BackupJob, BackupTarget, NewTask, Restored, StoredBackup, Subject};
+use crate::{BackupJob, BackupTarget, BackupWork, NewTask, Restored, StoredBackup, Subject};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use holdfast_types::{Growing, UnixSeconds};
@@ -139,12 +139,20 @@ impl BackupCommand {
             {
                 Handling::once(Format::V0_2)
             }
-            Self::Restore { new: Restored::Vm(vm, ..), .. } => Handling::once(vm.format()),
+            Self::Restore { new, .. } => Handling::once(new.format()),
+            Self::SetPolicy { policy, .. } => Handling::once(policy.format()),
+            Self::Begin { job: BackupJob { work: BackupWork::Store { subject, .. }, .. }, .. } => {
+                Handling::once(subject.format())
+            }
+            Self::Prepare { subject, .. } | Self::Stored { subject, .. } => {
+                Handling::idempotent(subject.format())
+            }
+            Self::Checked { result, .. } => {
+                let formats = result.passed.iter().map(|(subject, _)| subject.format());
+                Handling::idempotent(formats.max().unwrap_or_default())
+            }
             Self::ConfirmPassword { .. }
-            | Self::Prepare { .. }
-            | Self::Stored { .. }
             | Self::Damaged { .. }
-            | Self::Checked { .. }
             | Self::Forget { .. }
             | Self::Measured { .. }
             | Self::Listed { .. }
@@ -152,13 +160,11 @@ impl BackupCommand {
             | Self::Expired { .. } => Handling::idempotent(Format::FIRST),
             Self::AddTarget { .. }
             | Self::RemoveTarget { .. }
-            | Self::SetPolicy { .. }
             | Self::RemovePolicy { .. }
             | Self::Begin { .. }
-            | Self::Restore { .. }
             | Self::AcceptLoss { .. }
             | Self::SetTarget { .. } => Handling::once(Format::FIRST),
-            Self::Passed { .. } => Handling::idempotent(Format::V0_2),
+            Self::Passed { subject, .. } => Handling::idempotent(subject.format().max(Format::V0_2)),
             Self::Restoring(command) => command.handling(),
             Self::Site(command) => command.handling(),
             Self::Rehearsal(command) => command.handling(),

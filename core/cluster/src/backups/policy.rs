@@ -1,6 +1,6 @@
 //! Backup policies, and the plans that follow from them for each subject (docs/decisions/0088).
 
-use crate::{BackupState, ClusterMap, MAX_TASKS, Moment, Schedule, Subject, UnixSeconds};
+use crate::{BackupState, ClusterMap, Format, MAX_TASKS, Moment, Schedule, Subject, UnixSeconds};
 use alloc::collections::BTreeSet;
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{Growing, SnapshotId, SnapshotKind, VmId, VolumeId};
@@ -14,7 +14,7 @@ const MAX_JOBS_PER_TARGET: usize = 32;
 pub struct BackupPolicy {
     pub target: String,
     pub schedule: Growing<Schedule>,
-    /// The exceptions, if the policy covers all VMs.
+    /// The excepted VMs, if the policy covers everything: all VMs, and the [`ClusterMap::standalone_subjects`].
     pub all_vms_except: Option<BTreeSet<VmId>>,
     /// The subjects that the policy names.
     pub subjects: BTreeSet<Subject>,
@@ -23,15 +23,39 @@ pub struct BackupPolicy {
     pub rehearsal: Option<crate::RehearsalPlan>,
     /// The policy also covers each VM that has one of these tags.
     pub tags: BTreeSet<String>,
+    /// The standalone volumes and the images that a policy for everything leaves out. Since format 56.
+    pub excepted_data: BTreeSet<Subject>,
 }
 
 impl BackupPolicy {
     pub fn covers(&self, map: &ClusterMap, subject: Subject) -> bool {
-        let is_among_all = |vm| self.all_vms_except.as_ref().is_some_and(|except| !except.contains(&vm));
-        let has_tag =
-            |vm| self.tags.iter().any(|tag| map.vms.get(&vm).is_some_and(|vm| vm.labels.tags.contains(tag)));
-        self.subjects.contains(&subject)
-            || matches!(subject, Subject::Vm(vm) if is_among_all(vm) || has_tag(vm))
+        self.covers_with(map, subject, || map.is_standalone(subject))
+    }
+
+    /// Works like [`Self::covers`]. It calls `is_standalone` only if the answer depends on it.
+    fn covers_with(&self, map: &ClusterMap, subject: Subject, is_standalone: impl Fn() -> bool) -> bool {
+        if self.subjects.contains(&subject) {
+            return true;
+        }
+
+        let is_among_all = self.all_vms_except.is_some() && !self.excepts(subject);
+        let Subject::Vm(vm) = subject else { return is_among_all && is_standalone() };
+        let has_tag = |tag: &String| map.vms.get(&vm).is_some_and(|vm| vm.labels.tags.contains(tag));
+        is_among_all || self.tags.iter().any(has_tag)
+    }
+
+    /// Returns true if the policy is one for everything, and lists the subject as an exception.
+    pub fn excepts(&self, subject: Subject) -> bool {
+        self.all_vms_except.as_ref().is_some_and(|vms| match subject {
+            Subject::Vm(id) => vms.contains(&id),
+            Subject::Volume(_) | Subject::Image(_) => self.excepted_data.contains(&subject),
+        })
+    }
+
+    /// Returns the first format that can store the policy.
+    pub(crate) fn format(&self) -> Format {
+        let of_subjects = self.subjects.iter().map(|subject| subject.format()).max().unwrap_or_default();
+        if self.excepted_data.is_empty() { of_subjects } else { Format::V0_3 }
     }
 
     /// Returns true if the policy may cover VMs that it does not name.
@@ -48,14 +72,23 @@ pub struct BackupPlan<'a> {
     pub target: &'a str,
     pub schedule: &'a Schedule,
     pub state: Option<&'a BackupState>,
-    /// The time when the VM was created, or last got a tag.
+    /// The time when the subject was created, or when a VM last got a tag.
     created: Option<UnixSeconds>,
+    /// True if the plan may be much younger than both the policy and the subject, as that of a detached disk.
+    has_unknown_start: bool,
 }
 
 impl<'a> BackupPlan<'a> {
     /// Returns the plan of a subject for which the policy has not run yet.
     pub fn unstarted(name: &'a str, policy: &'a BackupPolicy) -> Self {
-        Self { name, target: &policy.target, schedule: &policy.schedule, state: None, created: None }
+        Self {
+            name,
+            target: &policy.target,
+            schedule: &policy.schedule,
+            state: None,
+            created: None,
+            has_unknown_start: false,
+        }
     }
 
     /// Works like [`ClusterMap::plans_served`] for a subject with these plans.
@@ -90,15 +123,21 @@ impl<'a> BackupPlan<'a> {
     /// Returns the date, on the clock of `now`, when the next backup is due. The first one is due at once.
     pub fn due(&self, now: Moment) -> UnixSeconds {
         let due = self.schedule.due_after(self.last_run(), now);
-        // A policy may be much older than the VM.
+        // A policy may be much older than the subject.
         let created = self.created.filter(|created| {
             self.last_run().is_none() && created.0 <= now.date.0.saturating_add(self.schedule.grace_seconds())
         });
         created.map_or(due, |created| due.max(created.min(now.date)))
     }
 
-    /// Returns true if the next backup should have ended by now.
+    /// Returns true if the next backup should have ended by now. If the start of the plan is unknown, its first backup is
+    /// late only once it has failed.
     pub fn is_overdue(&self, now: Moment) -> bool {
+        let attempt = self.state.and_then(|state| state.attempt.as_ref());
+        let has_failed = attempt.is_some_and(|attempt| attempt.error.is_some());
+        if self.has_unknown_start && self.last_run().is_none() && !has_failed {
+            return false;
+        }
         now.date.0 >= self.due(now).0.saturating_add(self.schedule.grace_seconds())
     }
 }
@@ -115,61 +154,38 @@ impl ClusterMap {
         self.backup_states(subject).find(|(name, _)| *name == target).map(|(_, state)| state)
     }
 
-    /// Returns all VMs, and the volumes that have a plan or a record of backups.
-    pub fn backup_subjects(&self) -> impl Iterator<Item = Subject> {
-        // Volumes sort before VMs.
-        let is_volume = |subject: &&Subject| matches!(subject, Subject::Volume(_));
-        let named =
-            self.backup_policies.values().flat_map(|policy| policy.subjects.iter().take_while(is_volume));
-        let volumes = self.backups.keys().map(|(subject, _)| subject).take_while(is_volume).chain(named);
-        let volumes: BTreeSet<Subject> =
-            volumes.copied().filter(|volume| self.has_data_to_back_up(*volume)).collect();
-        volumes.into_iter().chain(self.real_vms().map(|vm| Subject::Vm(vm.id)))
-    }
-
-    /// Returns false for a deleted subject, and for a VM that has no disk or is still being created or prepared.
-    pub fn has_data_to_back_up(&self, subject: Subject) -> bool {
-        match subject {
-            Subject::Vm(id) => self
-                .vms
-                .get(&id)
-                .filter(|vm| vm.creation_task.is_none() && self.preparation_of(vm).is_none())
-                .is_some_and(|vm| vm.spec.volumes().next().is_some()),
-            Subject::Volume(id) => self.volumes.get(&id).is_some_and(|volume| !volume.is_hidden()),
-        }
-    }
-
-    /// Returns the policies that cover a subject.
+    /// Returns the policies that cover a subject. Use [`Self::all_backup_plans`] for many subjects.
     pub fn backup_plans(&self, subject: Subject) -> impl Iterator<Item = BackupPlan<'_>> {
-        let is_temporary =
-            matches!(subject, Subject::Vm(id) if self.vms.get(&id).is_some_and(|vm| vm.is_temporary));
+        self.plans_of(subject, move || self.is_standalone(subject))
+    }
+
+    pub(super) fn plans_of(
+        &self,
+        subject: Subject,
+        is_standalone: impl Fn() -> bool + Copy,
+    ) -> impl Iterator<Item = BackupPlan<'_>> {
+        let vm = if let Subject::Vm(id) = subject { self.vms.get(&id) } else { None };
+        let is_temporary = vm.is_some_and(|vm| vm.is_temporary);
         let policies = self
             .backup_policies
             .iter()
-            .filter(move |(_, policy)| !is_temporary && policy.covers(self, subject));
-        policies.map(move |(name, policy)| {
-            let target = policy.target.as_str();
-            let schedule = &*policy.schedule;
-            let vm = if let Subject::Vm(id) = subject { self.vms.get(&id) } else { None };
-            BackupPlan {
-                name,
-                target,
-                schedule,
-                state: self.backup_state(subject, target),
-                created: vm.map(|vm| vm.created.max(vm.tagged)),
-            }
+            .filter(move |(_, policy)| !is_temporary && policy.covers_with(self, subject, is_standalone));
+
+        policies.map(move |(name, policy)| BackupPlan {
+            name,
+            target: &policy.target,
+            schedule: &policy.schedule,
+            state: self.backup_state(subject, &policy.target),
+            created: match subject {
+                Subject::Vm(_) => vm.map(|vm| vm.created.max(vm.tagged)),
+                Subject::Volume(id) | Subject::Image(id) => self.volumes.get(&id).map(|it| it.created),
+            },
+            has_unknown_start: vm.is_none() && !policy.subjects.contains(&subject),
         })
     }
 
     pub fn backup_plans_to(&self, subject: Subject, target: &str) -> Vec<BackupPlan<'_>> {
         self.backup_plans(subject).filter(|plan| plan.target == target).collect()
-    }
-
-    /// Returns true if the operator wants no backups of a VM: a policy excepts it, and it has no plan.
-    pub fn is_excepted_from_backups(&self, subject: Subject) -> bool {
-        matches!(subject, Subject::Vm(_))
-            && self.backup_policies.values().any(|policy| policy.all_vms_except.is_some())
-            && self.backup_plans(subject).next().is_none()
     }
 
     /// Returns the names of the plans that a scheduled backup belongs to, given the time `created` of its content. If no

@@ -2,7 +2,7 @@
 //!
 //! The list of backups is not here. It is in the repository, so that it outlives the cluster.
 
-use crate::{ClusterMap, Moment, NewDisk, NewVm, Subject, Task, TaskId, TaskWork};
+use crate::{ClusterMap, Format, Moment, NewDisk, NewImage, NewVm, Subject, Task, TaskId, TaskWork};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
 use core::fmt;
@@ -93,7 +93,7 @@ pub struct Attempt {
     pub error: Option<String>,
 }
 
-/// The backups of a volume or a VM in one target.
+/// The backups of a subject in one target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupState {
     /// The time of the last backup of each [`crate::BackupPlan`], by its name.
@@ -176,6 +176,19 @@ pub enum Restored {
     /// A VM. The fields are the new VM, each volume's disk position in the backup (if any), [`crate::Vm::hardware`], and
     /// the identities that the volumes keep, in their order.
     Vm(Growing<NewVm>, Vec<Option<u16>>, Option<String>, Vec<String>),
+    /// An image or a template, whose volumes get the backup's disks in their order. Since format 56.
+    Image(Growing<NewImage>),
+}
+
+impl Restored {
+    /// Returns the first format whose commands may restore the object.
+    pub(crate) fn format(&self) -> Format {
+        match self {
+            Self::Volume(..) => Format::FIRST,
+            Self::Vm(vm, ..) => vm.format(),
+            Self::Image(_) => Format::V0_3,
+        }
+    }
 }
 
 fn running_job(task: &Task) -> Option<&BackupJob> {

@@ -106,7 +106,7 @@ impl RestoreCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
             Self::Advance { .. } | Self::Move { .. } => Handling::idempotent(Format::FIRST),
-            Self::InPlace { .. } => Handling::once(Format::FIRST),
+            Self::InPlace { subject, .. } => Handling::once(subject.format()),
         }
     }
 

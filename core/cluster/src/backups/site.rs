@@ -16,7 +16,7 @@ use alloc::{
 use holdfast_types::Growing;
 use serde::{Deserialize, Serialize};
 
-/// A VM or volume that the restore of a site has created. The record outlives the object, so that a repeated
+/// An object that the restore of a site has created. The record outlives the object, so that a repeated
 /// restore does not bring back what an operator has deleted since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heir {
@@ -73,11 +73,10 @@ impl ClusterMap {
 impl SiteCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
-            Self::Restore { new: Restored::Vm(vm, ..), .. } => Handling::idempotent(vm.format()),
-            Self::Described { .. }
-            | Self::Restore { .. }
-            | Self::Adopt { .. }
-            | Self::SettingRestored { .. } => Handling::idempotent(Format::FIRST),
+            Self::Restore { new, .. } => Handling::idempotent(new.format()),
+            Self::Described { .. } | Self::Adopt { .. } | Self::SettingRestored { .. } => {
+                Handling::idempotent(Format::FIRST)
+            }
         }
     }
 
@@ -135,7 +134,9 @@ pub(super) fn begun(map: &mut ClusterMap, target: &str, request: String) {
 fn record_heir(map: &mut ClusterMap, site: TaskId, owners: Vec<String>, sequence: u64, content: UnixSeconds) {
     let task = TaskId(map.last_task);
     let vm = map.vms.values().rfind(|vm| vm.creation_task == Some(task)).map(|vm| Subject::Vm(vm.id));
-    if let Some(subject) = vm.or_else(|| map.tasks.get(&task)?.work.subject()) {
+    let image = map.images.values().find(|image| image.creation_task == Some(task));
+    let image = image.map(|image| Subject::Image(image.volume));
+    if let Some(subject) = vm.or(image).or_else(|| map.tasks.get(&task)?.work.subject()) {
         Arc::make_mut(&mut map.heirs)
             .extend(owners.into_iter().map(|owner| (owner, Heir { subject, task, sequence, content })));
     }

@@ -2,34 +2,41 @@
 
 use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::{
-    ClusterMap, CommandError, Image, ImageKind, MAX_IMAGES, NewImage, ObjectType, SingleResult, TaskId,
-    TaskWork, Template, Vm, snapshots, tasks, vms, volumes,
+    ClusterMap, CommandError, Image, ImageKind, MAX_IMAGES, NewImage, ObjectType, SingleResult, Subject,
+    TaskId, TaskWork, Template, Vm, snapshots, tasks, vms, volumes,
 };
 use alloc::string::{String, ToString};
 use alloc::{format, vec::Vec};
 use holdfast_types::{Growing, VolumeId};
 
 pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
-    check_name("image", &new.name)?;
-    if map.images.contains_key(&new.name) {
-        return Err(CommandError::NameTaken { what: ObjectType::Image, name: new.name.clone() });
-    }
-    check_limit("images", map.images.len(), MAX_IMAGES)?;
+    check_new(map, &new.name)?;
     tasks::check_task_limit(map)?;
     if new.template.is_none() {
-        return make(map, new);
+        make(map, new)?;
+    } else {
+        // A further volume may fail after the first has been created.
+        let before = map.clone();
+        make(map, new).and_then(|_| hand_over_sources(map, new)).inspect_err(|_| *map = before)?;
     }
-
-    // A further volume may fail after the first has been created.
-    let before = map.clone();
-    make(map, new).inspect_err(|_| *map = before)
+    Ok((SingleResult::Task(TaskId(map.last_task)), Changed::Yes))
 }
 
-fn make(map: &mut ClusterMap, new: &NewImage) -> Outcome {
+/// Checks that the cluster can get another image with this name.
+pub(crate) fn check_new(map: &ClusterMap, name: &str) -> Result<(), CommandError> {
+    check_name("image", name)?;
+    if map.images.contains_key(name) {
+        return Err(CommandError::NameTaken { what: ObjectType::Image, name: name.into() });
+    }
+    check_limit("images", map.images.len(), MAX_IMAGES)
+}
+
+/// Adds an unfinished image, and begins its task. Returns its volumes, which only that task may write.
+pub(crate) fn make(map: &mut ClusterMap, new: &NewImage) -> Result<Vec<VolumeId>, CommandError> {
     let volume = vms::create_derived_volume(map, &new.disk.name, &new.disk, None, None, new.created)?;
     let task = tasks::begin(map, &new.task, TaskWork::CreateImage, new.created)?;
     vms::reserve_for_task(map, volume);
-    let template = new.template.clone().map(|it| make_parts(map, new, it, volume, task)).transpose()?;
+    let template = new.template.clone().map(|it| make_parts(map, new, it, volume)).transpose()?;
 
     let NewImage { name, source, format, checksum, created, kind, .. } = new.clone();
     let image = Image {
@@ -43,17 +50,17 @@ fn make(map: &mut ClusterMap, new: &NewImage) -> Outcome {
         kind,
         template,
     };
+    let volumes = image.volumes().collect();
     map.images.insert(name, image.into());
-    Ok((SingleResult::Task(task), Changed::Yes))
+    Ok(volumes)
 }
 
-/// Creates the further volumes of a template, and hands the snapshots to copy over to `task`.
+/// Creates the further volumes of a template.
 fn make_parts(
     map: &mut ClusterMap,
     new: &NewImage,
     mut template: Growing<Template>,
     first: VolumeId,
-    task: TaskId,
 ) -> Result<Growing<Template>, CommandError> {
     let mut volumes = Vec::from([first]);
     for disk in &new.further_disks {
@@ -62,12 +69,20 @@ fn make_parts(
         volumes.push(volume);
     }
 
-    let name = free_snapshot_name(map, task);
     for (part, volume) in template.make_mut().parts.iter_mut().zip(volumes) {
         part.make_mut().volume = volume;
-        snapshots::name_origin(map, part.source, name.clone())?;
     }
     Ok(template)
+}
+
+/// Hands the snapshots that a new template copies over to its task, which has just begun.
+fn hand_over_sources(map: &mut ClusterMap, new: &NewImage) -> Result<(), CommandError> {
+    let name = free_snapshot_name(map, TaskId(map.last_task));
+    let parts = new.template.iter().flat_map(|template| &template.parts);
+    for part in parts.take(1 + new.further_disks.len()) {
+        snapshots::name_origin(map, part.source, name.clone())?;
+    }
+    Ok(())
 }
 
 /// Returns `template-TASK`, with a further number if an operator has given that name to a snapshot.
@@ -87,7 +102,8 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, has_failed: bool) {
     image.make_mut().creation_task = None;
     let image = image.clone();
 
-    if let Some(template) = &image.template {
+    let has_copied = map.tasks.get(&task).is_some_and(|task| task.work == TaskWork::CreateImage);
+    if let Some(template) = image.template.as_ref().filter(|_| has_copied) {
         let mut sources = Vec::from_iter(template.parts.iter().map(|part| part.source));
         sources.retain(|source| !map.rollback_needs(*source));
         snapshots::delete(map, &sources);
@@ -119,6 +135,12 @@ pub(crate) fn check_not_of_template(map: &ClusterMap, volume: VolumeId) -> Resul
 }
 
 pub(crate) fn delete_image(map: &mut ClusterMap, name: &str) -> Outcome {
+    check_unused(map, name)?;
+    remove_image(map, name)
+}
+
+/// Fails unless the image is complete, and in no CD-ROM drive.
+pub(crate) fn check_unused(map: &ClusterMap, name: &str) -> Result<(), CommandError> {
     let image = map.images.get(name);
     let image =
         image.ok_or_else(|| CommandError::NoSuchName { what: ObjectType::Image, name: name.to_string() })?;
@@ -131,11 +153,12 @@ pub(crate) fn delete_image(map: &mut ClusterMap, name: &str) -> Outcome {
     if let Some(vm) = map.vms.values().find(|vm| is_in(vm)) {
         return Err(CommandError::ImageUsed { name: name.to_string(), vm: vm.name.clone() });
     }
-    remove_image(map, name)
+    Ok(())
 }
 
 fn remove_image(map: &mut ClusterMap, name: &str) -> Outcome {
     if let Some(image) = map.images.remove(name) {
+        map.forget_schedules(Subject::Image(image.volume));
         for volume in image.volumes() {
             // Ignore the error: the volume may already be deleted.
             let _ = volumes::delete_unused(map, volume);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub enum ImageCommand {
     /// Creates an image, its volume, and the task that fills the volume. Returns `Task`.
     Create(Growing<NewImage>),
-    /// Deletes an image that is no CD-ROM of a VM.
+    /// Deletes an image permanently, unless it is a CD-ROM of a VM.
     Delete { name: String },
     /// Overrules the detected kind. Existing VMs do not change.
     SetKind { name: String, kind: ImageKind },

@@ -36,6 +36,16 @@ impl Image {
         let further = self.template.iter().flat_map(|template| template.parts.iter().skip(1));
         core::iter::once(self.volume).chain(further.map(|part| part.volume))
     }
+
+    /// Returns true if the image came from a URL, so that this cluster need not have its only copy.
+    pub fn is_downloaded(&self) -> bool {
+        ["http://", "https://"].iter().any(|scheme| self.source.starts_with(scheme))
+    }
+}
+
+/// Returns the name from which those of an image's volumes are derived.
+pub fn image_stem(image: &str) -> String {
+    format!("image-{image}")
 }
 
 /// The hardware of a VM without its identity (docs/decisions/0174).
@@ -59,7 +69,7 @@ pub struct TemplatePart {
     pub slot: u8,
     pub bus: DiskBus,
     pub read_only: bool,
-    /// The snapshot that the creation task copies. It is deleted when the task ends.
+    /// The snapshot that the creation task copies. It is deleted when the task ends. A restore has none.
     pub source: SnapshotId,
     pub limits: holdfast_settings::DiskLimits,
 }
@@ -82,7 +92,7 @@ pub fn check_hard_disk(name: &str, kind: ImageKind) -> Result<(), CommandError> 
     }
 }
 
-/// An image to be created.
+/// An image to be created, or to be restored from a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewImage {
     pub name: String,
@@ -104,6 +114,11 @@ pub struct NewImage {
 }
 
 impl ClusterMap {
+    /// Returns the image whose first volume is `id`.
+    pub fn image(&self, id: VolumeId) -> Option<&Growing<Image>> {
+        self.images.values().find(|image| image.volume == id)
+    }
+
     /// Explains why `task` can no longer read the snapshot or the image that it copies, if the map `later` shows a reason.
     pub fn lost_source(&self, task: TaskId, later: &ClusterMap) -> Option<String> {
         let is_deleted = |volume: VolumeId| later.volumes.get(&volume).is_none_or(|it| it.is_hidden());

@@ -41,12 +41,15 @@ pub enum SnapshotCommand {
 impl SnapshotCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
-            Self::Finish { .. }
-            | Self::Delete { .. }
-            | Self::Abort { .. }
-            | Self::SetSchedule { .. }
-            | Self::Flattened { .. } => Handling::idempotent(Format::FIRST),
-            Self::Begin(..) | Self::Clone { .. } | Self::Rollback { .. } => Handling::once(Format::FIRST),
+            Self::Finish { subject, .. } | Self::SetSchedule { subject, .. } => {
+                Handling::idempotent(subject.format())
+            }
+            Self::Delete { .. } | Self::Abort { .. } | Self::Flattened { .. } => {
+                Handling::idempotent(Format::FIRST)
+            }
+            Self::Begin(new) => Handling::once(new.subject.format()),
+            Self::Rollback { subject, .. } => Handling::once(subject.format()),
+            Self::Clone { .. } => Handling::once(Format::FIRST),
             Self::Progress { .. } | Self::MoveRollback { .. } => Handling::idempotent(Format::V0_2),
             Self::CreateClone(..) | Self::StopAndRollBack { .. } => Handling::once(Format::V0_2),
         }

@@ -1,6 +1,6 @@
 //! Records and queries for snapshots, clones and rollbacks (docs/replication.md §5).
 
-use crate::{ClusterMap, CommandError, TaskId, Vm};
+use crate::{ClusterMap, CommandError, Format, TaskId, Vm};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec, vec::Vec};
 use holdfast_types::{
@@ -8,11 +8,20 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The object of a snapshot or a schedule: one volume, or all volumes of a VM at the same instant.
+/// The object of a snapshot, a schedule or a backup: one volume, or all volumes of a VM or an image at the same instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Subject {
     Volume(VolumeId),
     Vm(VmId),
+    /// An image or a template, by its first volume. Since format 56.
+    Image(VolumeId),
+}
+
+impl Subject {
+    /// Returns the first format whose commands may name the subject.
+    pub(crate) fn format(self) -> Format {
+        if matches!(self, Self::Image(_)) { Format::V0_3 } else { Format::FIRST }
+    }
 }
 
 /// A snapshot to be taken.
@@ -141,19 +150,30 @@ impl ClusterMap {
             }
             Subject::Volume(_) => Vec::new(),
             Subject::Vm(id) => self.vms.get(&id).iter().flat_map(|vm| vm.spec.volumes()).collect(),
+            Subject::Image(id) => self.image(id).into_iter().flat_map(|image| image.volumes()).collect(),
         }
+    }
+
+    /// Returns false for a subject that is deleted or in the bin.
+    pub fn has_subject(&self, subject: Subject) -> bool {
+        crate::snapshots::check_exists(self, subject).is_ok()
     }
 
     pub fn name_of(&self, subject: Subject) -> Option<&str> {
         match subject {
             Subject::Volume(id) => self.volumes.get(&id).map(|volume| volume.name.as_str()),
             Subject::Vm(id) => self.vms.get(&id).map(|vm| vm.name.as_str()),
+            Subject::Image(id) => self.image(id).map(|image| image.name.as_str()),
         }
     }
 
     /// Describes the subject for messages, such as `virtual machine web`.
     pub fn describe(&self, subject: Subject) -> String {
-        let kind = if matches!(subject, Subject::Vm(_)) { "virtual machine" } else { "volume" };
+        let kind = match subject {
+            Subject::Volume(_) => "volume",
+            Subject::Vm(_) => "virtual machine",
+            Subject::Image(_) => "image",
+        };
         format!("{kind} {}", self.name_of(subject).unwrap_or("(deleted)"))
     }
 
@@ -179,7 +199,8 @@ impl ClusterMap {
                 let number = match subject {
                     Subject::Volume(_) => snapshot.number,
                     Subject::Vm(vm) if snapshot.is_of_vm(vm) => SnapshotNumber::NONE,
-                    Subject::Vm(_) => continue,
+                    Subject::Image(_) if !snapshot.group.is_empty() => SnapshotNumber::NONE,
+                    Subject::Vm(_) | Subject::Image(_) => continue,
                 };
                 let (_, ids) =
                     all.entry((snapshot.generation.version(), number)).or_insert((snapshot, Vec::new()));

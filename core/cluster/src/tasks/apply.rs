@@ -202,7 +202,7 @@ fn delete_temporary(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) {
         {
             _ = volumes::delete_unused(map, volume)
         }
-        Subject::Volume(_) => {}
+        Subject::Volume(_) | Subject::Image(_) => {}
     }
 }
 

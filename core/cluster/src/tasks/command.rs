@@ -61,7 +61,10 @@ impl TaskCommand {
                 Handling::once(Format::V0_2)
             }
             Self::Begin { work: TaskWork::CheckSegments(..), .. } => Handling::once(Format::V0_2),
-            Self::Begin { .. } | Self::CreateVolume { .. } => Handling::once(Format::FIRST),
+            Self::Begin { work, .. } => {
+                Handling::once(work.subject().map_or(Format::FIRST, |it| it.format()))
+            }
+            Self::CreateVolume { .. } => Handling::once(Format::FIRST),
         }
     }
 

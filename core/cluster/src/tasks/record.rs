@@ -104,7 +104,7 @@ pub struct TestGuest {
 }
 
 impl TaskWork {
-    /// Returns the VM or volume that the task works on. For a restore, this is the first volume, and for a
+    /// Returns the object that the task works on. For a restore, this is the first volume, and for a
     /// rehearsal the original.
     pub fn subject(&self) -> Option<Subject> {
         if let Some(order) = self.rehearsal() {
@@ -179,6 +179,7 @@ impl crate::ClusterMap {
         Some(match subject {
             Subject::Vm(id) => TaskObject { kind: TaskObjectKind::Vm, id: id.0, name },
             Subject::Volume(id) => TaskObject { kind: TaskObjectKind::Volume, id: id.0, name },
+            Subject::Image(id) => TaskObject { kind: TaskObjectKind::Image, id: id.0, name },
         })
     }
 

@@ -3,21 +3,28 @@
 use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::{
     BinEntry, ClusterMap, CommandError, DesiredState, Format, MAX_VMS, ObjectType, SingleResult, Subject,
-    UnixSeconds, Vm, networks, snapshots, vms, volumes,
+    UnixSeconds, Vm, image_stem, images, networks, snapshots, vms, volumes,
 };
 use alloc::{string::ToString, vec, vec::Vec};
 use holdfast_types::{Growing, VolumeId};
 
-/// Moves a volume, or a VM with its own volumes, to the recycle bin.
+/// Moves a volume, an image, or a VM with its own volumes, to the recycle bin.
 pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> Outcome {
     snapshots::check_exists(map, subject)?;
     let name = map.name_of(subject).unwrap_or_default().to_string();
 
     let mut attached = Vec::new();
+    let mut image = None;
     let (volumes, vm) = match subject {
         Subject::Volume(id) => {
             volumes::check_unattached(map, id)?;
             (vec![id], None)
+        }
+        Subject::Image(_) => {
+            images::check_unused(map, &name)?;
+            let volumes = map.volumes_of(subject);
+            image = map.images.remove(&name);
+            (volumes, None)
         }
         Subject::Vm(id) => {
             let vm = vms::find(map, id)?;
@@ -35,15 +42,20 @@ pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
         }
     };
 
-    // Keep the records of the last backups in the entry, so that a restore can bring them back.
+    // Keep the records of the last backups and the schedules in the entry, so that a restore can bring them back.
     let binned = Vec::from_iter(volumes.iter().copied().map(Subject::Volume).chain([subject]));
     let backups =
         map.backups.iter().filter(|((owner, _), state)| binned.contains(owner) && state.last.is_some());
     let backups = backups.map(|(key, state)| (key.clone(), state.clone())).collect();
+    let mut schedules = Vec::new();
+    if map.format >= Format::V0_3 {
+        schedules.extend(binned.iter().filter_map(|owner| map.snapshot_schedules.remove_entry(owner)));
+    }
 
     map.forget_schedules(subject);
     volumes.iter().for_each(|volume| volumes::hide(map, *volume));
-    let entry = BinEntry { name, deleted: now, volumes, vm, uptime: map.uptime, backups, attached };
+    let entry =
+        BinEntry { name, deleted: now, volumes, vm, uptime: map.uptime, backups, attached, image, schedules };
     map.bin.insert(map.version + 1, entry.into());
     Ok((SingleResult::Done, Changed::Yes))
 }
@@ -60,8 +72,8 @@ fn without_attached_volumes(map: &ClusterMap, mut vm: Growing<Vm>) -> Growing<Vm
     vm
 }
 
-/// Brings back the entry `id` of the recycle bin under `name`, with its backup records. `identity` gives a VM another UUID
-/// and other MAC addresses.
+/// Brings back the entry `id` of the recycle bin under `name`, with its schedules and backup records. `identity` gives a
+/// VM another UUID and other MAC addresses.
 pub(crate) fn restore(
     map: &mut ClusterMap,
     id: u64,
@@ -84,17 +96,19 @@ pub(crate) fn restore(
 
     match &vm {
         Some(vm) => check_vm(map, vm, name)?,
+        None if entry.image.is_some() => images::check_new(map, name)?,
         None if map.volume_named(name).is_some() => {
             return Err(CommandError::NameTaken { what: ObjectType::Volume, name: name.into() });
         }
         None => check_name("volume", name)?,
     }
 
-    // Each volume gets its former name back, adjusted to the new name of its VM and made unique.
+    // Each volume gets its former name back, adjusted to the new name of its VM or image and made unique.
+    let stem = |name: &str| if entry.image.is_some() { image_stem(name) } else { name.into() };
     for volume in &entry.volumes {
         let Some(old) = &map.volumes[volume].former_name else { continue };
-        let wanted = crate::follow_owner(old, &entry.name, name).unwrap_or_else(|| old.clone());
-        let free = map.free_volume_name(name, &wanted);
+        let wanted = crate::follow_owner(old, &stem(&entry.name), &stem(name)).unwrap_or_else(|| old.clone());
+        let free = map.free_volume_name(&stem(name), &wanted);
         map.volumes.entry(*volume).and_modify(|volume| (volume.name, volume.former_name) = (free, None));
     }
 
@@ -107,6 +121,12 @@ pub(crate) fn restore(
         map.resume_backup_plans(id);
     }
 
+    if let Some(mut image) = entry.image.clone() {
+        image.make_mut().name = name.into();
+        map.images.insert(name.into(), image);
+    }
+
+    map.snapshot_schedules.extend(entry.schedules.iter().cloned());
     for ((subject, target), mut state) in entry.backups.iter().cloned() {
         let returned = state.make_mut();
         returned.last_runs.retain(|policy, _| map.backup_policies.contains_key(policy));

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// A change to the bin. The order of variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BinCommand {
-    /// Moves a volume, or a stopped VM with its own volumes, to the bin.
+    /// Moves a volume, an image, or a stopped VM with its own volumes, to the bin.
     Add { subject: Subject, now: UnixSeconds },
     /// Takes an entry out of the bin, under this name.
     Restore {
@@ -27,7 +27,8 @@ impl BinCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
             Self::Delete { .. } => Handling::idempotent(Format::FIRST),
-            Self::Add { .. } | Self::Restore { .. } => Handling::once(Format::FIRST),
+            Self::Add { subject, .. } => Handling::once(subject.format()),
+            Self::Restore { .. } => Handling::once(Format::FIRST),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The bin, which keeps deleted volumes and VMs for a while.
+//! The bin, which keeps deleted volumes, VMs and images for a while.
 
 pub(crate) mod apply;
 pub(crate) mod command;

@@ -1,7 +1,7 @@
-//! The bin, which keeps deleted volumes and VMs for a while. Their volumes stay in the map under hidden names.
+//! The bin, which keeps deleted volumes, VMs and images for a while. Their volumes stay in the map under hidden names.
 
 use crate::uptime::{MAX_STEP_SECONDS, tolerance};
-use crate::{BackupState, ClusterMap, StoredBackup, Subject, UnixSeconds, Uptime, Vm};
+use crate::{BackupState, ClusterMap, Image, Schedule, StoredBackup, Subject, UnixSeconds, Uptime, Vm};
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{Growing, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 /// Time for which the bin keeps an entry while there is space.
 const BIN_SECONDS: u64 = 7 * 24 * 3600;
 
-/// A deleted volume or VM.
+/// A deleted volume, VM or image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BinEntry {
     pub name: String,
     pub deleted: UnixSeconds,
     pub volumes: Vec<VolumeId>,
-    /// The VM, without the volumes that outlive it. `None` for a single volume.
+    /// The VM, without the volumes that outlive it. `None` for a single volume or an image.
     pub vm: Option<Growing<Vm>>,
     /// The cluster's uptime at the deletion.
     pub uptime: Uptime,
@@ -23,6 +23,10 @@ pub struct BinEntry {
     pub backups: Vec<((Subject, String), Growing<BackupState>)>,
     /// The volumes that the VM had besides its own. A restore does not attach them again. Since format 55.
     pub attached: Vec<VolumeId>,
+    /// The image or template that has the volumes. Since format 56.
+    pub image: Option<Growing<Image>>,
+    /// The snapshot schedules of the object and of its volumes. Since format 56.
+    pub schedules: Vec<(Subject, Growing<Schedule>)>,
 }
 
 impl BinEntry {

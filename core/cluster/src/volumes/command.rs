@@ -38,9 +38,8 @@ pub enum VolumeCommand {
 impl VolumeCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
-            Self::Resize { .. } | Self::ReportSizes(..) | Self::SetCopies { .. } => {
-                Handling::idempotent(Format::FIRST)
-            }
+            Self::Resize { .. } | Self::ReportSizes(..) => Handling::idempotent(Format::FIRST),
+            Self::SetCopies { subject, .. } => Handling::idempotent(subject.format()),
             Self::Create { .. } | Self::Salvage { .. } | Self::Delete { .. } | Self::Resolve { .. } => {
                 Handling::once(Format::FIRST)
             }

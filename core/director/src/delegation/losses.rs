@@ -8,7 +8,8 @@ use alloc::borrow::Cow;
 use alloc::collections::BTreeSet;
 use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{
-    ClusterMap, Command, Reach, Rights, Role, Subject, UnixSeconds, Vm, VmCommand, VmExit, apply,
+    BackupPolicy, ClusterMap, Command, Reach, Rights, Role, Subject, UnixSeconds, Vm, VmCommand, VmExit,
+    apply,
 };
 use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
 
@@ -111,27 +112,26 @@ fn left_policies<'a>(before: &'a ClusterMap, after: &ClusterMap) -> Vec<Loss<'a>
     let with_vms = after.bin.values().filter(|entry| entry.vm.is_some());
     let binned_with_vm = BTreeSet::from_iter(with_vms.flat_map(|entry| entry.volumes.iter().copied()));
 
+    let remaining = BTreeSet::from_iter(after.all_backup_plans().map(|(subject, plan)| (subject, plan.name)));
+
     let mut losses = Vec::new();
-    for subject in before.backup_subjects() {
-        for plan in before.backup_plans(subject) {
-            let old = &before.backup_policies[plan.name];
-            let is_unchanged = after.backup_policies.get(plan.name).is_some_and(|new| {
-                (&new.target, &new.schedule, &new.rehearsal) == (&old.target, &old.schedule, &old.rehearsal)
-            });
-            let covered = if is_unchanged { backed_up(after, plan.name, subject) } else { Vec::new() };
-            let stays = |volume: &VolumeId| covered.contains(volume) || binned_with_vm.contains(volume);
-            let left = backed_up(before, plan.name, subject).into_iter().filter(|volume| !stays(volume));
-            losses.extend(left.map(|volume| Loss::Policy(plan.name, volume)));
-        }
+    for (subject, plan) in before.all_backup_plans() {
+        let old = &before.backup_policies[plan.name];
+        let unchanged = after.backup_policies.get(plan.name).filter(|new| {
+            remaining.contains(&(subject, plan.name))
+                && (&new.target, &new.schedule, &new.rehearsal)
+                    == (&old.target, &old.schedule, &old.rehearsal)
+        });
+        let covered = unchanged.map(|new| backed_up(after, new, subject)).unwrap_or_default();
+        let stays = |volume: &VolumeId| covered.contains(volume) || binned_with_vm.contains(volume);
+        let left = backed_up(before, old, subject).into_iter().filter(|volume| !stays(volume));
+        losses.extend(left.map(|volume| Loss::Policy(plan.name, volume)));
     }
     losses
 }
 
-/// Returns the volumes of a subject that the named policy backs up.
-fn backed_up(map: &ClusterMap, policy: &str, subject: Subject) -> Vec<VolumeId> {
-    let Some(policy) = map.backup_policies.get(policy).filter(|it| it.covers(map, subject)) else {
-        return Vec::new();
-    };
+/// Returns the volumes that a policy backs up of a subject which it covers.
+fn backed_up(map: &ClusterMap, policy: &BackupPolicy, subject: Subject) -> Vec<VolumeId> {
     let mut volumes = map.volumes_of(subject);
     if matches!(subject, Subject::Vm(_)) {
         volumes.retain(|volume| !policy.excluded_disks.contains(volume));

@@ -5,7 +5,7 @@ use crate::new_vm::{pool_and_copies, volume_name};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_cluster::{
     ClusterMap, CommandError, DiskBus, Interface, NewDisk, NewImage, NewTask, Template, TemplatePart,
-    UnixSeconds, Vm, VmSettings,
+    UnixSeconds, Vm, VmSettings, image_stem,
 };
 use holdfast_types::{Attachment, DiskRole, Growing, SnapshotId};
 
@@ -58,7 +58,7 @@ pub fn make_template(
         seed_slot: vm.seed().map(|seed| seed.slot),
     };
 
-    let stem = format!("image-{}", request.name);
+    let stem = image_stem(&request.name);
     let mut disks = Vec::new();
     for (source, size, Attachment { role, slot, bus, read_only, .. }) in sources {
         let related = map.volumes.get(&source.volume).map(|volume| (volume.pool.clone(), volume.copies));

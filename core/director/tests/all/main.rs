@@ -1,5 +1,6 @@
 //! Tests of the leader's decisions.
 
+mod bin;
 mod clocks;
 mod common;
 mod cpus;

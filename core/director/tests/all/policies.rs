@@ -2,6 +2,7 @@
 
 use crate::common::*;
 use crate::protection::{DAY, DEMO, HOUR, start};
+use crate::templates::finished;
 use holdfast_cluster::*;
 use holdfast_director::backup_losses::describe;
 use holdfast_director::schedules::due_backup_job;
@@ -192,4 +193,81 @@ fn a_vm_returns_from_the_bin_with_its_last_backup_unless_that_is_gone() {
     assert!(!has_backup_after(BackupCommand::Forget { backup: id.into() }));
     let backups = BackupKey::of(id).into_iter().collect();
     assert!(!has_backup_after(BackupCommand::Release { target: "nas".into(), backups }));
+}
+
+/// Returns a map with the VM `web`, the volume `demo` and the template `gold`, and a daily policy for everything.
+fn with_policy_for_all() -> (ClusterMap, Subject) {
+    let mut map = finished();
+    add_policy(&mut map, "daily", "nas", DAY, 1);
+    let policy = map.backup_policies.get_mut("daily").expect("it was added").make_mut();
+    policy.all_vms_except = Some([].into());
+    policy.subjects.clear();
+
+    let template = Subject::Image(map.images["gold"].volume);
+    (map, template)
+}
+
+#[test]
+fn a_policy_for_everything_covers_each_volume_once() {
+    let (map, template) = with_policy_for_all();
+    let covered = |change: &dyn Fn(&mut ClusterMap)| {
+        let mut map = map.clone();
+        change(&mut map);
+        let subjects = Vec::from_iter(map.all_backup_plans().map(|(subject, _)| subject));
+        assert!(subjects.iter().all(|subject| map.backup_plans(*subject).count() == 1));
+        Vec::from_iter(
+            subjects.into_iter().map(|subject| map.name_of(subject).unwrap_or_default().to_owned()),
+        )
+    };
+    assert_eq!(covered(&|_| {}), ["demo", "gold", "web"]);
+    assert_eq!(covered(&|map| map.format = Format::V0_2), ["web"]);
+
+    let attach = |map: &mut ClusterMap| {
+        let disk = AddedDisk { volume: Some(map.volumes_of(DEMO)[0]), ..AddedDisk::default() }.into();
+        must_apply(map, Command::Vm(VmCommand::AddDisk { vm: VmId(1), disk }));
+    };
+    assert_eq!(covered(&attach), ["gold", "web"], "the backup of the VM has the volume");
+
+    for (subject, rest) in [(DEMO, ["gold", "web"]), (template, ["demo", "web"])] {
+        let except = |map: &mut ClusterMap| {
+            map.backup_policies.get_mut("daily").expect("it exists").make_mut().excepted_data.insert(subject);
+            assert!(map.is_excepted_from_backups(subject));
+        };
+        assert_eq!(covered(&except), rest);
+        assert_eq!(
+            covered(&|map| must_apply(map, Command::Bin(BinCommand::Add { subject, now: CLOCK }))),
+            rest
+        );
+    }
+}
+
+#[test]
+fn retention_keeps_the_last_backup_of_a_template_and_all_of_a_deleted_one() {
+    let (mut map, subject) = with_policy_for_all();
+    let backups = Vec::from_iter([0, 1, 2].map(|day| (day, right(day * DAY), vec!["daily".to_owned()])));
+    map.uptime = Uptime(1000 * DAY);
+    assert_eq!(map.expired_backups(subject, "nas", backups.clone()), [0, 1]);
+
+    must_apply(&mut map, Command::Bin(BinCommand::Add { subject, now: CLOCK }));
+    assert!(map.expired_backups(subject, "nas", backups).is_empty());
+}
+
+#[test]
+fn the_backups_of_images_and_the_exceptions_wait_for_the_upgrade() {
+    let (_, subject) = with_policy_for_all();
+    let set = |policy: BackupPolicy| {
+        Command::Backup(BackupCommand::SetPolicy { name: "p".into(), policy: policy.into(), is_new: true })
+    };
+    for command in [
+        set(BackupPolicy { subjects: [subject].into(), ..BackupPolicy::default() }),
+        set(BackupPolicy { excepted_data: [DEMO].into(), ..BackupPolicy::default() }),
+        Command::Bin(BinCommand::Add { subject, now: CLOCK }),
+        Command::Backup(BackupCommand::Begin {
+            job: BackupJob { target: "nas".into(), work: BackupWork::Store { subject, is_scheduled: false } },
+            task: NewTask::default().into(),
+            now: CLOCK,
+        }),
+    ] {
+        assert!(command.is_allowed_in(Format::V0_3) && !command.is_allowed_in(Format::V0_2), "{command:?}");
+    }
 }

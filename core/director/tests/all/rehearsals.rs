@@ -91,7 +91,8 @@ fn the_copy_has_no_network_no_policy_and_no_claim_to_its_memory() {
     assert!(copy.run.is_some() && copy.is_temporary && copy.spec.interfaces.is_empty());
     let add = Command::Vm(VmCommand::AddInterface { vm: copy.id, interface: interface().into() });
     assert!(matches!(apply(&mut map, add), Err(CommandError::VmIsRehearsal { .. })));
-    assert_eq!(map.backup_subjects().count(), 2);
+    assert_eq!(map.backup_subjects().filter(|it| matches!(it, Subject::Vm(_))).count(), 2);
+    assert!(map.standalone_subjects().into_iter().eq([crate::protection::DEMO]));
     assert_eq!(ha::vms_without_capacity(&map, CLOCK).count(), 0);
     vms(&mut map, &["c"], 1000);
     assert_eq!(decide(&mut map), None);

@@ -67,7 +67,7 @@ fn the_task_of_a_template_leaves_no_snapshot_and_after_a_failure_no_volume() {
 }
 
 /// Returns a map with the finished template `gold`, whose original was on the deleted network `lan`.
-fn finished() -> ClusterMap {
+pub fn finished() -> ClusterMap {
     let (mut map, _, mut image) = prepared();
     let interface = Interface { network: "lan".into(), ..Interface::default() };
     image.template.as_mut().expect("it is one").make_mut().interfaces = vec![interface.into()];

@@ -303,14 +303,12 @@ impl Repository<'_> {
     }
 }
 
-/// Returns the last of the `backups` of each VM and volume.
+/// Returns the last of the `backups` of each subject.
 fn newest<'a>(map: &ClusterMap, backups: impl Iterator<Item = &'a Backup>) -> Vec<(Subject, PassedBackup)> {
     let by_owner: BTreeMap<&String, &Backup> = backups.map(|backup| (&backup.owner, backup)).collect();
-    let subjects =
-        map.vms.keys().copied().map(Subject::Vm).chain(map.volumes.keys().copied().map(Subject::Volume));
     let passed = |subject| {
         let backup = by_owner.get(&owner(map, subject))?;
         Some((subject, PassedBackup { id: format!("{:.12}", backup.id), created: moment(backup) }))
     };
-    subjects.filter_map(passed).collect()
+    super::all_subjects(map).filter_map(passed).collect()
 }

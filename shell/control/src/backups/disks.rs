@@ -55,9 +55,16 @@ pub(super) fn gaps(map: &ClusterMap, vm: &Vm, stored: &Blueprint, excluded: &[Vo
 impl Description {
     /// Returns the names that Linux gives the disks when it boots. `stored` has the names of the backup's disks.
     pub(super) fn guest_devices(&self, stored: &[&str]) -> GuestDevices {
+        let template = self.image.as_ref().and_then(|image| image.disks());
         let devices = match &self.vm {
+            None if let Some(disks) = template => {
+                linux_names(disks.iter().zip(stored.iter().copied()).collect())
+            }
             // A single volume with an operating system was the first disk of its machine.
-            None => ["vda", "sda", "hda", "xvda"].map(|it| (it.into(), self.name.clone())).into(),
+            None => {
+                let name = stored.first().copied().unwrap_or_default();
+                ["vda", "sda", "hda", "xvda"].map(|it| (it.into(), name.into())).into()
+            }
             Some(_) if self.gaps.len() != self.excluded.len() => Vec::new(),
             Some(vm) => {
                 let gaps = self.gaps.iter().map(|gap| (&gap.attachment, gap.name.as_str()));

@@ -3,7 +3,6 @@
 use super::Repository;
 use super::store::{owner, vm_history, vm_owner};
 use crate::tasks::worker;
-use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, backups as api};
 use holdfast_backup_core::{Backup, Error};
 use holdfast_cluster::{ClusterMap, Subject};
@@ -93,7 +92,7 @@ impl Repository<'_> {
         let backup = api::Backup {
             id,
             target: self.name.into(),
-            subject_type: if vm.is_some() { SubjectType::Vm } else { SubjectType::Volume },
+            subject_type: known.map(|(subject, _)| super::subject_type(subject)).unwrap_or_default(),
             name: known.and_then(|(subject, _)| map.name_of(subject)).unwrap_or("(unknown)").into(),
             created_ms: known.map_or(0, |(_, last)| last.created.date.as_millis()),
             sequence: known.map_or(0, |(_, last)| last.sequence),

@@ -2,6 +2,7 @@
 
 mod damage;
 pub mod disks;
+mod images;
 mod listing;
 pub mod losses;
 mod networks;
@@ -27,7 +28,9 @@ use holdfast_api::backups::{Backup, VerifyReport};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::{Error, ErrorKind as BackupError, Reading};
-use holdfast_cluster::{BackupCommand, BackupJob, BackupWork, ClusterMap, ObjectType, StoredBackup, TaskId};
+use holdfast_cluster::{
+    BackupCommand, BackupJob, BackupWork, ClusterMap, ObjectType, StoredBackup, Subject, TaskId,
+};
 use holdfast_types::SnapshotId;
 use holdfast_worker::{ExpectedDisk, Operation, Priority, RepositoryJob};
 use serde::de::DeserializeOwned;
@@ -44,6 +47,8 @@ const LISTING_TIME: Duration = Duration::from_secs(20);
 
 /// The prefix of the `owner` of a VM's backup. The rest is the cluster's ID and the VM's history.
 const VM_OWNER: &str = "vm.";
+/// The prefix of the `owner` of an image's backup. The rest is the cluster's ID and the image's ID.
+const IMAGE_OWNER: &str = "image.";
 /// The start of a backup's `source` if a schedule made it.
 const SCHEDULED_SOURCE: &str = "scheduled.";
 
@@ -84,7 +89,28 @@ impl Repository<'_> {
 }
 
 fn subject_type_of(owner: &str) -> SubjectType {
-    if owner.starts_with(VM_OWNER) { SubjectType::Vm } else { SubjectType::Volume }
+    if owner.starts_with(VM_OWNER) {
+        SubjectType::Vm
+    } else if owner.starts_with(IMAGE_OWNER) {
+        SubjectType::Image
+    } else {
+        SubjectType::Volume
+    }
+}
+
+pub fn subject_type(subject: Subject) -> SubjectType {
+    match subject {
+        Subject::Volume(_) => SubjectType::Volume,
+        Subject::Vm(_) => SubjectType::Vm,
+        Subject::Image(_) => SubjectType::Image,
+    }
+}
+
+/// Returns everything that may have backups: the VMs, all volumes and the images.
+fn all_subjects(map: &ClusterMap) -> impl Iterator<Item = Subject> {
+    let vms = map.vms.keys().copied().map(Subject::Vm);
+    let volumes = map.volumes.keys().copied().map(Subject::Volume);
+    vms.chain(volumes).chain(map.images.values().map(|image| Subject::Image(image.volume)))
 }
 
 /// Returns the command that starts `job` as a task of this host.
@@ -114,16 +140,18 @@ pub fn begin_command(
 /// The description in a backup's manifest (docs/formats.md, "Backups").
 #[derive(Default, Serialize, Deserialize)]
 pub struct Description {
-    /// `None` for a single volume.
+    /// `None` for a single volume or an image.
     #[serde(default)]
     pub vm: Option<Blueprint>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<images::StoredImage>,
     /// The pool and the number of copies of each disk.
     #[serde(default)]
     pub pools: Vec<(String, u8)>,
     /// The names of the VM's disks that a policy has left out.
     #[serde(default)]
     pub excluded: Vec<String>,
-    /// The name of the VM or volume.
+    /// The name of the VM, volume or image.
     #[serde(default)]
     pub name: String,
     /// The [`ClusterMap::disk_identity`] of each disk.

@@ -1,4 +1,4 @@
-//! Decides which VM or volume a restore creates from a backup.
+//! Decides which VM, volume or image a restore creates from a backup.
 
 use super::Description;
 use super::networks::{self, MissingNetworks};
@@ -21,8 +21,8 @@ pub fn chosen_disk(manifest: &Manifest, request: &RestoreBackup) -> Result<Optio
 
 /// Returns the object that a backup becomes.
 ///
-/// It is a volume if the backup is of a volume or the request chooses a single disk, and otherwise a VM. A disk's
-/// position is its index among the disks that the backup stores. An excluded disk has none.
+/// It is a volume if the backup is of a volume or the request chooses a single disk, and otherwise a VM or an image. A
+/// disk's position is its index among the disks that the backup stores. An excluded disk has none.
 pub fn restored(
     map: &ClusterMap,
     manifest: &Manifest,
@@ -55,6 +55,14 @@ pub fn restored(
                 .field("pool"));
         }
         sources.push(NewDisk { size: disk.size, pool, copies, ..NewDisk::default() });
+    }
+
+    if let Some(image) = description.image.as_ref().filter(|_| chosen_position.is_none()) {
+        let replacements =
+            networks::replacements(&image.networks(), request.network.as_deref(), &request.networks)?;
+        return Ok(Restored::Image(
+            image.new_image(name, sources, &replacements).ok_or_else(unknown)?.into(),
+        ));
     }
 
     // The backup of a volume has no blueprint of a VM. It becomes a volume, as does a single chosen disk.

@@ -145,13 +145,15 @@ impl Repository<'_> {
 
         images::seeds::record_restored(self.shared, task).await;
 
-        // Build the report. Its subject is the overwritten object, or else the new VM, or else the new volume.
+        // Build the report. Its subject is the overwritten object, or else the new VM, image or volume.
         let show = |(disk, range): (usize, Range<u64>)| LostRange {
             volume: volumes.get(disk).and_then(|(volume, _)| map.export_name(*volume)).unwrap_or_default(),
             offset: range.start,
             length: range.end - range.start,
         };
         let subject = state.in_place.or(new_vm.map(|vm| Subject::Vm(vm.id)));
+        let new_image = map.images.values().find(|image| image.creation_task == Some(task));
+        let subject = subject.or(new_image.map(|image| Subject::Image(image.volume)));
         let subject = subject.or(volumes.first().map(|(volume, _)| Subject::Volume(*volume)));
         let name = subject.and_then(|it| map.name_of(it)).map(String::from);
         let plans = subject.filter(|_| state.in_place.is_none()).map(|it| plans_in_words(&map, it));

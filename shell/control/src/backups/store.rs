@@ -2,7 +2,8 @@
 //!
 //! The snapshots of the last backup stay. The storage tells what has changed since, whatever happened to the VM.
 
-use super::{Description, Repository, SCHEDULED_SOURCE, VM_OWNER};
+use super::images::StoredImage;
+use super::{Description, IMAGE_OWNER, Repository, SCHEDULED_SOURCE, VM_OWNER};
 use crate::snapshots::{self, queries, timed_name};
 use crate::tasks::worker::{self, deleted, snapshot_export};
 use crate::vms::blueprint::Blueprint;
@@ -32,6 +33,7 @@ pub(super) fn owner(map: &ClusterMap, subject: Subject) -> String {
         // A restored VM has another ID, and still owns its backups.
         Subject::Vm(id) => vm_owner(map, map.vms.get(&id).map_or(0, |vm| vm.history)),
         Subject::Volume(id) => format!("volume.{}.{}", map.cluster, id.0),
+        Subject::Image(id) => format!("{IMAGE_OWNER}{}.{}", map.cluster, id.0),
     }
 }
 
@@ -120,7 +122,11 @@ fn describe(
         Subject::Vm(id) => {
             Some(map.vms.get(&id).and_then(|vm| Blueprint::of(map, vm, ids)).ok_or_else(deleted)?)
         }
-        Subject::Volume(_) => None,
+        Subject::Volume(_) | Subject::Image(_) => None,
+    };
+    let image = match subject {
+        Subject::Image(id) => Some(StoredImage::of(map.image(id).ok_or_else(deleted)?)),
+        Subject::Volume(_) | Subject::Vm(_) => None,
     };
 
     // The snapshots were taken as a group. Those of its volumes that are not in `ids` are excluded from the backup.
@@ -141,6 +147,7 @@ fn describe(
         gaps: gaps.unwrap_or_default(),
         networks: vm.iter().flat_map(|vm| super::networks::definitions(map, vm)).collect(),
         vm,
+        image,
         pools,
         identities,
         ..Description::default()

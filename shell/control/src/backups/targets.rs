@@ -5,7 +5,7 @@ use crate::Shared;
 use crate::rpc::host_requests;
 use holdfast_api::backups::PruneReport;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{BackupCommand, Command, Subject};
+use holdfast_cluster::{BackupCommand, Command};
 use holdfast_worker::{Operation, Priority};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -92,14 +92,7 @@ impl Repository<'_> {
         }
         // No backup succeeds in a full target, so nothing else would apply a shorter retention.
         let map = self.shared.map();
-        let subjects: Vec<Subject> = map
-            .vms
-            .keys()
-            .copied()
-            .map(Subject::Vm)
-            .chain(map.volumes.keys().copied().map(Subject::Volume))
-            .collect();
-        self.apply_retention(&subjects).await?;
+        self.apply_retention(&Vec::from_iter(super::all_subjects(&map))).await?;
         let used_bytes = self.run(Operation::Prune { is_now }).await?;
         self.record_size(used_bytes).await;
         if map.backup_targets.get(self.name).is_some_and(|target| target.is_used) {

@@ -478,12 +478,13 @@ impl Events {
     }
 }
 
-/// Returns the name under which events list a VM or a volume.
+/// Returns the name under which events list a VM, a volume or an image.
 pub fn object_of(map: &ClusterMap, subject: Subject) -> Object {
     let name = map.name_of(subject).unwrap_or("(deleted)").into();
     match subject {
         Subject::Vm(_) => Object::Vm(name),
         Subject::Volume(_) => Object::Volume(name),
+        Subject::Image(_) => Object::Image(name),
     }
 }
 

@@ -263,6 +263,11 @@ impl Blueprint {
         firmware(&self.settings).into_iter().filter(|then| !now.contains(then)).collect()
     }
 
+    /// Returns the names of the images in the CD-ROM drives.
+    pub(crate) fn cdroms(&self) -> &[String] {
+        &self.settings.cdroms
+    }
+
     /// Returns the CD-ROMs that the original had and `vm` lacks.
     pub(crate) fn cdroms_missing_from(&self, vm: &VmSpec) -> Vec<String> {
         self.settings.cdroms.iter().filter(|image| !vm.settings.cdroms.contains(image)).cloned().collect()

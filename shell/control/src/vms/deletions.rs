@@ -18,7 +18,7 @@ pub async fn log_finished(shared: Arc<Shared>) -> anyhow::Result<()> {
                 let name = before.name_of(subject).unwrap_or_default();
                 match subject {
                     Subject::Vm(_) => shared.events.record(VmEvent::DeletionFinished.of(name)),
-                    Subject::Volume(_) => {
+                    Subject::Volume(_) | Subject::Image(_) => {
                         shared.events.record(VolumeAction::DeletionFinished { name: name.into() })
                     }
                 }

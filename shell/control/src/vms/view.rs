@@ -473,6 +473,7 @@ pub fn task(map: &ClusterMap, task: &holdfast_cluster::Task, progress: Option<Pr
     let vm = task.work.subject().filter(|_| task.ended.is_none()).and_then(|subject| match subject {
         holdfast_cluster::Subject::Vm(id) => map.vms.get(&id),
         holdfast_cluster::Subject::Volume(id) => map.vm_with_disk(id),
+        holdfast_cluster::Subject::Image(_) => None,
     });
 
     Task {

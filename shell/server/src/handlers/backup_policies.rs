@@ -2,7 +2,6 @@
 
 use super::backups::attempt;
 use super::rehearsals;
-use super::snapshots::subject_type;
 use crate::context::Context;
 use crate::routes::Routes;
 use crate::target::single;
@@ -13,8 +12,8 @@ use holdfast_api::backup_policies::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{self as cluster, BackupCommand, ClusterMap, Command, Moment, ObjectType, Subject};
-use holdfast_control::backups::losses;
 use holdfast_control::backups::policies::{api_policy, cluster_policy};
+use holdfast_control::backups::{losses, subject_type};
 use holdfast_control::{unix_seconds, view};
 use holdfast_events::BackupAction;
 use std::collections::BTreeSet;
@@ -41,8 +40,7 @@ fn shown(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) -> Backup
 
 /// Returns an entry for each target of the subject, or one without a target.
 ///
-/// The subject is a VM or a volume. Its backup targets are those for which the map has a state of its backups, and those
-/// for which a policy plans some.
+/// Its targets are those for which the map has a state of its backups, and those for which a policy plans some.
 fn statuses(map: &ClusterMap, subject: Subject, now: Moment) -> Vec<BackupStatus> {
     let bare = BackupStatus {
         subject_type: subject_type(subject),

@@ -54,15 +54,16 @@ fn selector(text: &str) -> Selector<'_> {
     text.strip_prefix(ID_PREFIX).and_then(|id| id.parse().ok()).map_or(Selector::Name(text), Selector::Id)
 }
 
-/// Resolves the name or ID of a VM, or else of a volume. `vm:` or `volume:` selects the type.
+/// Resolves the name or ID of a VM, or else of a volume, or else of an image. A prefix such as `image:` selects the type.
 fn find_subject(map: &ClusterMap, text: &str) -> Result<Subject, ApiError> {
     let (noun, name) = text.split_once(':').unwrap_or(("", text));
     let find = |word, what| map.identify(what, selector(name)).filter(|_| ["", word].contains(&noun))?.id;
     let vm = find("vm", ObjectType::Vm).map(|id| Subject::Vm(VmId(id)));
     let volume = find("volume", ObjectType::Volume).map(|id| Subject::Volume(VolumeId(id)));
-    vm.or(volume).ok_or_else(|| {
-        ApiError::new(ErrorKind::NotFound, format!("no virtual machine or volume is named {text:?}"))
-            .hint("`holdfast vm ls` and `holdfast volume ls` list them")
+    let image = find("image", ObjectType::Image).map(|id| Subject::Image(VolumeId(id)));
+    vm.or(volume).or(image).ok_or_else(|| {
+        ApiError::new(ErrorKind::NotFound, format!("no virtual machine, volume or image is named {text:?}"))
+            .hint("`holdfast vm ls`, `holdfast volume ls` and `holdfast image ls` list them")
     })
 }
 
@@ -210,7 +211,7 @@ impl Context {
         })
     }
 
-    /// Starts the task that restores a backup as a new VM or volume, or over the original if `request.in_place` is set.
+    /// Starts the task that restores a backup as a new object, or over the original if `request.in_place` is set.
     async fn restore(
         &self,
         target: String,
@@ -238,6 +239,7 @@ impl Context {
         let to = match &new {
             Restored::Vm(vm, ..) => Object::Vm(vm.name.clone()),
             Restored::Volume(volume, _) => Object::Volume(volume.name.clone()),
+            Restored::Image(image) => Object::Image(image.name.clone()),
         };
         let command = BackupCommand::Restore { target: target.clone(), backup, new, accept_loss, task, now };
 
@@ -299,6 +301,10 @@ impl Context {
             && let Some(vm) = map.vms.get(&id)
         {
             map.check_import_is_over(vm).map_err(rejected)?;
+        }
+        if matches!(subject, Subject::Image(_)) && !map.has_data_to_back_up(subject) {
+            let name = map.name_of(subject).unwrap_or_default().into();
+            return Err(rejected(cluster::CommandError::ImageUnfinished { name }));
         }
         check_backup(&map, &self.caller().rights, (subject, &target), unix_seconds()).map_err(denied)?;
         let work = BackupWork::Store { subject, is_scheduled: false };

@@ -36,7 +36,11 @@ fn entries(host: &Context, map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
     let visible = host.visible(map);
     map.bin.iter().filter(move |(id, _)| visible.has_bin_entry(**id)).map(move |(id, entry)| BinEntry {
         id: *id,
-        subject_type: if entry.vm.is_some() { SubjectType::Vm } else { SubjectType::Volume },
+        subject_type: match (&entry.vm, &entry.image) {
+            (Some(_), _) => SubjectType::Vm,
+            (None, Some(_)) => SubjectType::Image,
+            (None, None) => SubjectType::Volume,
+        },
         name: entry.name.clone(),
         tags: entry.vm.iter().flat_map(|vm| vm.labels.tags.iter().cloned()).collect(),
         size: entry
@@ -98,7 +102,7 @@ impl Context {
 
     /// Returns the former entry, with the object's new name.
     ///
-    /// Restores a VM or a volume from the recycle bin. With `new_identity`, a VM gets a new UUID and new MAC addresses. A
+    /// Restores an object from the recycle bin. With `new_identity`, a VM gets a new UUID and new MAC addresses. A
     /// successor is an existing VM that continues the deleted VM's history.
     async fn restore_from_bin(self, entry: String, request: RestoreFromBin) -> Result<BinEntry, ApiError> {
         let map = self.newest_map().await;

@@ -44,6 +44,7 @@ impl Context {
         let (what, is_taken) = match subject {
             Subject::Volume(_) => (ObjectType::Volume, map.volume_named(&request.name).is_some()),
             Subject::Vm(_) => (ObjectType::Vm, map.vm_named(&request.name).is_some()),
+            Subject::Image(_) => (ObjectType::Image, map.images.contains_key(&request.name)),
         };
         if is_taken {
             return Err(rejected(CommandError::NameTaken { what, name: request.name.clone() }));

@@ -7,15 +7,15 @@ use axum::body::Body;
 use futures::StreamExt;
 use holdfast_api::bin::Deleted;
 use holdfast_api::images::{
-    ADD_IMAGE, AddImage, BEGIN_UPLOAD, BeginUpload, CANCEL_UPLOAD, CHANGE_IMAGE, DELETE_IMAGE, FINISH_UPLOAD,
-    IMAGE, IMAGES, Image, ImageKind, UPLOAD, Upload, WRITE_UPLOAD, is_url,
+    ADD_IMAGE, AddImage, BEGIN_UPLOAD, BeginUpload, CANCEL_UPLOAD, CHANGE_IMAGE, DELETE_IMAGE, DeleteImage,
+    FINISH_UPLOAD, IMAGE, IMAGES, Image, ImageKind, UPLOAD, Upload, WRITE_UPLOAD, is_url,
 };
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    Command, CommandError, DEFAULT_POOL, Format, ImageCommand, NewDisk, NewImage, ObjectType,
-    SnapshotCommand, Subject,
+    BinCommand, Command, CommandError, DEFAULT_POOL, Format, ImageCommand, NewDisk, NewImage, ObjectType,
+    SnapshotCommand, Subject, image_stem,
 };
 use holdfast_control::images::sources::{RequestSources, SourceInfo};
 use holdfast_control::images::uploads::IDLE_TIMEOUT;
@@ -43,7 +43,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&FINISH_UPLOAD, |ask| ask.host.finish_upload(ask.path))
         .on(&CANCEL_UPLOAD, |ask| ask.host.cancel_upload(ask.path))
         .on(&ADD_IMAGE, |ask| ask.host.add_image(ask.body))
-        .on(&DELETE_IMAGE, |ask| ask.host.delete_image(ask.path))
+        .on(&DELETE_IMAGE, |ask| ask.host.delete_image(ask.path, ask.query))
 }
 
 impl Context {
@@ -210,16 +210,24 @@ impl Context {
         query.page(all, map.version, |image: &Image| image.name.clone())
     }
 
-    /// Deletes an image. VMs created from it are not affected.
-    async fn delete_image(self, name: String) -> Result<Deleted, ApiError> {
+    /// Moves an image to the bin, or deletes it permanently. VMs created from it are not affected.
+    async fn delete_image(self, name: String, request: DeleteImage) -> Result<Deleted, ApiError> {
         let map = self.newest_map().await;
-        let volumes = Vec::from_iter(map.images.get(&name).into_iter().flat_map(|image| image.volumes()));
+        let image = map.images.get(&name).ok_or_else(|| ApiError::not_found(ObjectType::Image, &name))?;
+        let subject = Subject::Image(image.volume);
+        let command = if request.now || map.format < Format::V0_3 {
+            Command::Image(ImageCommand::Delete { name: name.clone() })
+        } else {
+            Command::Bin(BinCommand::Add { subject, now: unix_seconds() })
+        };
+
         let users = || view::images(&map).find(|image| image.name == name).map(|image| image.inserted_in);
-        let removed = self.propose(Command::Image(ImageCommand::Delete { name: name.clone() })).await;
+        let removed = self.propose(command).await;
         removed.map_err(|error| naming_users(error, &users().unwrap_or_default()))?;
-        let deleted = self.show_deleted(&volumes).await;
+
+        let deleted = self.show_deleted(&map.volumes_of(subject)).await;
         self.audit(VolumeAction::ImageDeleted { name, held_by: deleted.holders() });
-        Ok(deleted)
+        Ok(Deleted { losses: self.losses_of(&map, subject), ..deleted })
     }
 }
 
@@ -235,7 +243,7 @@ fn check_one_source(request: &AddImage) -> Result<(), ApiError> {
 }
 
 fn volume_name(request: &AddImage) -> String {
-    format!("image-{}", request.name)
+    image_stem(&request.name)
 }
 
 /// Returns the request with its source, and with its expected checksum if one is known.

@@ -99,6 +99,11 @@ fn overwritten(
     let description =
         description.or_else(|| single_disk.map(|_| Description::default())).ok_or_else(unknown)?;
 
+    if description.image.is_some() && single_disk.is_none() {
+        let hint = host.admins_step("restore it under another name, or delete the image first");
+        return Err(conflict("an image never changes, so no backup can overwrite it".into(), &hint));
+    }
+
     // The backup of a volume, or one chosen disk of a VM, overwrites a single volume.
     let Some(blueprint) = description.vm.as_ref().filter(|_| single_disk.is_none()) else {
         let position = single_disk.unwrap_or(0);

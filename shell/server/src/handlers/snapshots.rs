@@ -16,6 +16,7 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandError, Format, Holders, LeftOut, NewSnapshot, SingleCommand, SnapshotCommand,
     Subject,
 };
+use holdfast_control::backups::subject_type;
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{TypedResult, rejected, unexpected_result};
 use holdfast_control::snapshots::rollback::check_before_stop;
@@ -67,14 +68,11 @@ pub(super) enum Purpose {
     Rollback,
 }
 
-pub(super) fn subject_type(subject: Subject) -> SubjectType {
-    if matches!(subject, Subject::Vm(_)) { SubjectType::Vm } else { SubjectType::Volume }
-}
-
 pub(super) fn find_subject(map: &ClusterMap, of: SubjectType, name: &str) -> Result<Subject, ApiError> {
     let found = match of {
         SubjectType::Volume => map.volume_named(name).map(|volume| Subject::Volume(volume.id)),
         SubjectType::Vm => map.vm_named(name).map(|vm| Subject::Vm(vm.id)),
+        SubjectType::Image => map.images.get(name).map(|image| Subject::Image(image.volume)),
     };
     found.ok_or_else(|| ApiError::not_found(of.object_type(), name))
 }
@@ -427,7 +425,7 @@ impl Context {
         let map = self.newest_map().await;
         match (subject, running_user(&map, subject)) {
             (Subject::Vm(_), Some(vm)) => is_running(&vm.name),
-            (Subject::Volume(_), Some(vm)) => error.hint(format!("shut {} down first", vm.name)),
+            (_, Some(vm)) => error.hint(format!("shut {} down first", vm.name)),
             (_, None) => error.hint("try again when it is no longer in use"),
         }
     }

@@ -231,7 +231,8 @@ fn exposed_secrets(map: &ClusterMap) -> Vec<ExposedSecret> {
         );
     }
 
-    for image in map.images.values().filter(|image| image.source.contains(['@', '?'])) {
+    let images = map.images.values().chain(map.bin.values().flat_map(|entry| &entry.image));
+    for image in images.filter(|image| image.source.contains(['@', '?'])) {
         add(format!("any credentials in the URL of image {}", image.name), "revoke them at the server");
     }
 

@@ -197,7 +197,7 @@ impl Context {
         let SetCopies { copies, lower } = request;
         let subject = match of {
             SubjectType::Volume => Subject::Volume(self.find_stored_volume(&name)?.id),
-            SubjectType::Vm => find_subject(&before, of, &name)?,
+            SubjectType::Vm | SubjectType::Image => find_subject(&before, of, &name)?,
         };
 
         let command = VolumeCommand::SetCopies { subject, copies, may_lower: lower };

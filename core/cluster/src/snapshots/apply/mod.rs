@@ -55,8 +55,10 @@ pub(crate) fn apply(map: &mut ClusterMap, command: SnapshotCommand) -> Outcome {
 pub(crate) fn check_exists(map: &ClusterMap, subject: Subject) -> Result<(), CommandError> {
     match subject {
         Subject::Vm(id) => vms::find(map, id).map(drop),
-        Subject::Volume(id) if map.volumes_of(subject).is_empty() => Err(CommandError::NoSuchVolume(id)),
-        Subject::Volume(_) => Ok(()),
+        Subject::Volume(id) | Subject::Image(id) if map.volumes_of(subject).is_empty() => {
+            Err(CommandError::NoSuchVolume(id))
+        }
+        Subject::Volume(_) | Subject::Image(_) => Ok(()),
     }
 }
 
@@ -72,7 +74,7 @@ pub(crate) fn check_lasts(map: &ClusterMap, subject: Subject) -> Result<(), Comm
     }
 }
 
-/// Records a pending snapshot of each volume of the subject, which is a volume or a VM. A lineage is the record of a
+/// Records a pending snapshot of each volume of the subject. A lineage is the record of a
 /// volume's snapshots, and a generation is the number by which fences tell old writes from new ones.
 fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
     check_lasts(map, new.subject)?;
@@ -97,7 +99,7 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
     }
 
     let attachments: BTreeMap<_, _> = vm.into_iter().flat_map(|vm| vm.attachments()).collect();
-    let group = if vm.is_some() { volumes.clone() } else { Vec::new() };
+    let group = if matches!(new.subject, Subject::Volume(_)) { Vec::new() } else { volumes.clone() };
     let mut ids = Vec::new();
     for volume in volumes {
         let lineage = map.lineages.entry(volume).or_default().make_mut();
@@ -241,7 +243,7 @@ pub(crate) fn name_origin(map: &mut ClusterMap, id: SnapshotId, name: String) ->
 fn scheduled(map: &ClusterMap, subject: Subject) -> (Vec<Moment>, Vec<Vec<SnapshotId>>) {
     let mut all = map.snapshots_of(subject);
     all.retain(|(s, _)| {
-        s.kind == SnapshotKind::Scheduled && s.group.is_empty() != matches!(subject, Subject::Vm(_))
+        s.kind == SnapshotKind::Scheduled && s.group.is_empty() == matches!(subject, Subject::Volume(_))
     });
     all.into_iter().map(|(snapshot, ids)| (Moment::of(snapshot), ids)).unzip()
 }

@@ -6,7 +6,7 @@ use super::plan::step_for;
 use super::some_names;
 use crate::backups::policies::cluster_policy;
 use crate::backups::store::owner;
-use crate::backups::subject_type_of;
+use crate::backups::{all_subjects, subject_type_of};
 use crate::rejection::rejected;
 use holdfast_api::backup_policies::BackupPolicy;
 use holdfast_api::site_restore::{Adoption, RestoreSite, SiteStep};
@@ -15,7 +15,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::Backup;
 use holdfast_backup_core::site::{Inventory, cluster_of};
 use holdfast_cluster::{AdoptedBackups, BackupCommand, ClusterMap, CommandError, SiteCommand, Subject};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Limit that keeps an adoption within one command. Further objects count as deleted, and can be restored singly.
 const MAX_LEFT_BEHIND: usize = 2000;
@@ -58,13 +58,12 @@ pub(crate) fn adopted_owners(map: &ClusterMap, target: &str) -> impl Fn(&Backup)
     }
 }
 
-/// The VMs and volumes of this cluster, by the owners of their backups.
+/// The VMs, volumes and images of this cluster, by the owners of their backups.
 pub(super) struct Successors<'a>(&'a ClusterMap, BTreeMap<String, Subject>);
 
 impl<'a> Successors<'a> {
     pub fn new(map: &'a ClusterMap) -> Self {
-        let volumes = map.volumes.values().filter(|it| !it.is_hidden()).map(|it| Subject::Volume(it.id));
-        let all = map.vms.keys().copied().map(Subject::Vm).chain(volumes);
+        let all = all_subjects(map).filter(|subject| map.has_subject(*subject));
         Self(map, all.map(|subject| (owner(map, subject), subject)).collect())
     }
 
@@ -73,7 +72,14 @@ impl<'a> Successors<'a> {
         parts.iter_mut().for_each(|part| part.here = self.of_any(&part.object.owners));
     }
 
-    /// Returns the VM or volume that is one of these owners, or that was restored from one of them.
+    /// Returns the successor of an object, or else the image that has the name of a described one. An operator may have
+    /// added that image again, and VMs refer to it by its name.
+    pub fn in_place_of(&self, object: &Object) -> Option<Subject> {
+        let namesake = self.0.images.get(&object.name).filter(|_| object.subject_type == SubjectType::Image);
+        self.of_any(&object.owners).or(namesake.map(|image| Subject::Image(image.volume)))
+    }
+
+    /// Returns the object that is one of these owners, or that was restored from one of them.
     pub fn of_any(&self, owners: &[String]) -> Option<Subject> {
         owners
             .iter()
@@ -87,16 +93,19 @@ impl<'a> Successors<'a> {
 struct NewNames {
     vms: BTreeMap<String, String>,
     volumes: BTreeMap<String, String>,
+    images: BTreeMap<String, String>,
 }
 
 impl NewNames {
     fn new(map: &ClusterMap, objects: &[Object]) -> Self {
         let successors = Successors::new(map);
         let mut names = Self::default();
-        for (object, subject) in objects.iter().filter_map(|it| Some((it, successors.of_any(&it.owners)?))) {
+        for (object, subject) in objects.iter().filter_map(|it| Some((it, successors.in_place_of(it)?))) {
             let entry = map.name_of(subject).map(|new| (object.name.clone(), new.into()));
             let Subject::Vm(id) = subject else {
-                names.volumes.extend(entry);
+                let is_image = matches!(subject, Subject::Image(_));
+                let list = if is_image { &mut names.images } else { &mut names.volumes };
+                list.extend(entry);
                 continue;
             };
             names.vms.extend(entry);
@@ -115,9 +124,10 @@ impl NewNames {
             absent
         };
         let vms = [&mut policy.vms, &mut policy.except].map(|list| rename(list, &self.vms));
-        let volumes =
-            [&mut policy.volumes, &mut policy.exclude_disks].map(|list| rename(list, &self.volumes));
-        [vms.concat(), volumes.concat()].concat()
+        let volumes = [&mut policy.volumes, &mut policy.except_volumes, &mut policy.exclude_disks]
+            .map(|list| rename(list, &self.volumes));
+        let images = [&mut policy.images, &mut policy.except_images].map(|list| rename(list, &self.images));
+        [vms.concat(), volumes.concat(), images.concat()].concat()
     }
 }
 
@@ -126,7 +136,7 @@ impl NewNames {
 /// A repeated adoption adds only the missing policies.
 ///
 /// In an adoption, this cluster takes over the backups and the policies that another cluster, the site, has in `target`. A
-/// part is one of the site's VMs or volumes with its latest backup.
+/// part is one of the site's objects with its latest backup.
 pub fn plan(
     map: &ClusterMap,
     target: &str,
@@ -254,8 +264,8 @@ fn adopt_policy(
             policy.covers(map, *subject)
                 && !(existing.target == policy.target && existing.covers(map, *subject))
         };
-        let all =
-            map.vms.keys().copied().map(Subject::Vm).chain(map.volumes.keys().copied().map(Subject::Volume));
+        let named = policy.subjects.iter().copied();
+        let all = BTreeSet::from_iter(map.backup_subjects().chain(named)).into_iter();
         let dropped =
             Vec::from_iter(all.filter(is_dropped).filter_map(|it| map.name_of(it)).map(String::from));
         if !dropped.is_empty() && !is_forced {

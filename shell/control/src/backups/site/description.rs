@@ -12,7 +12,7 @@ use holdfast_api::backup_policies::BackupPolicy;
 use holdfast_api::snapshots::{Schedule, SubjectType};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::site::StoredSite;
-use holdfast_cluster::{ClusterMap, DesiredState, Subject, Volume};
+use holdfast_cluster::{ClusterMap, DesiredState, Format, Subject, Volume};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ pub(super) struct Site {
     pub objects: Vec<Object>,
 }
 
-/// A VM or a volume.
+/// A VM, a volume or an image.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Object {
     #[serde(rename = "type")]
@@ -154,7 +154,7 @@ impl Site {
     }
 }
 
-/// Describes the VMs of a cluster, and then its volumes.
+/// Describes the VMs of a cluster, then its volumes, and then its images.
 ///
 /// An object's owners are the names under which repositories file its backups: its own, and those that it has inherited
 /// from the objects from which it was restored.
@@ -217,7 +217,11 @@ fn objects(map: &ClusterMap) -> Vec<Object> {
         }
     });
 
-    machines.chain(volumes).collect()
+    // Each backup of an image describes it. Version 0.2 could not read an object of this type.
+    let images = images.values().filter(|_| map.format >= Format::V0_3);
+    let images = images.map(|image| object(Subject::Image(image.volume), SubjectType::Image));
+
+    machines.chain(volumes).chain(images).collect()
 }
 
 /// The description that a request selects among those in a target.

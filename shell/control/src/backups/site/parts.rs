@@ -13,7 +13,7 @@ use holdfast_cluster::{ClusterMap, Restored, Subject};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A VM or volume of the site.
+/// A VM, volume or image of the site.
 pub(super) struct Part {
     pub object: Object,
     pub latest: Option<LatestBackup>,
@@ -45,13 +45,24 @@ impl Part {
         self.latest.as_ref().map_or(0, bytes)
     }
 
+    fn cdroms(&self) -> &[String] {
+        self.description().and_then(|it| it.vm.as_ref()).map_or(&[], |vm| vm.cdroms())
+    }
+
+    /// Returns true if this is a VM that has the image `other` in a CD-ROM drive. The image must return first.
+    pub fn needs(&self, other: &Part) -> bool {
+        other.object.subject_type == SubjectType::Image && self.cdroms().contains(&other.object.name)
+    }
+
     /// Returns the backup, and the object that it becomes.
     pub fn restored(&self, map: &ClusterMap, request: &RestoreSite) -> Result<(&Backup, Restored), ApiError> {
         let latest = self.latest.as_ref().ok_or_else(crate::tasks::worker::deleted)?;
         let manifest = latest.manifest.clone().map_err(crate::tasks::worker::api_error)?;
         let vm = self.description().and_then(|it| it.vm.as_ref());
+        let image = self.description().and_then(|it| it.image.as_ref());
+        let used = vm.map(networks::names).or(image.map(|image| image.networks())).unwrap_or_default();
         let mut networks = request.networks.clone();
-        networks.retain(|old, _| vm.is_some_and(|vm| networks::names(vm).contains(old.as_str())));
+        networks.retain(|old, _| used.contains(old.as_str()));
         // The VM would return as a copy, and start beside the other import of its source.
         if let Some(other) =
             vm.and_then(|vm| map.vms.values().find(|it| vm.clashes_with(it) && !vm.is_of(it)))
@@ -139,7 +150,8 @@ fn drop_covered_disks(parts: &mut Vec<Part>) {
     });
 }
 
-/// Puts the highest priority first, and within one priority the VMs that ran. Volumes come last.
+/// Puts the highest priority first, and within one priority the VMs that ran. Volumes follow, and images come last,
+/// except those that a VM needs.
 fn put_in_order(parts: &mut [Part]) {
     // A volume that a VM has or had as a disk holds newer data than the VM's backup. It is restored before the VM, so that
     // it keeps its name.
@@ -148,6 +160,16 @@ fn put_in_order(parts: &mut [Part]) {
     let disks: BTreeSet<String> = manifests.flat_map(|it| &it.disks).map(|disk| disk.name.clone()).collect();
     parts.sort_by_cached_key(|Part { object, .. }| {
         let was_disk = object.subject_type == SubjectType::Volume && disks.contains(&object.name);
-        (Reverse((was_disk || object.disk_of.is_some(), object.priority, object.ran)), object.name.clone())
+        let urgency = Reverse((was_disk || object.disk_of.is_some(), object.priority, object.ran));
+        (urgency, object.subject_type == SubjectType::Image, object.name.clone())
     });
+
+    // Move each image in a CD-ROM drive before the first VM that has it.
+    for at in 0..parts.len() {
+        if parts[at].object.subject_type == SubjectType::Image
+            && let Some(user) = parts[..at].iter().position(|part| part.needs(&parts[at]))
+        {
+            parts[user..=at].rotate_right(1);
+        }
+    }
 }

@@ -11,14 +11,16 @@ use crate::rejection::rejected;
 use holdfast_api::ApiError;
 use holdfast_api::site_restore::{PoolSpace, RestoreSite, SiteObject, SitePlan, SiteStep};
 use holdfast_api::size::show;
+use holdfast_api::snapshots::SubjectType;
 use holdfast_backup_core::site::{Inventory, cluster_of};
 use holdfast_cluster::{
-    BackupCommand, ClusterMap, Command, DesiredState, Heir, NewDisk, Restored, Subject, TaskId, apply,
+    BackupCommand, ClusterMap, Command, DesiredState, Heir, Image, NewDisk, Restored, Subject, TaskId, apply,
     needed_mib, usable_mib,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
 const DELETED_HERE: &str = "These were restored and then deleted here, and return only with `afresh`";
+const NAMESAKES: &str = "These images are not restored, because this cluster has others with their names";
 pub(super) const HALF_WRITTEN: &str = "it is here, but an interrupted task may have left it half-written; \
     copy what you need from it, delete it, and restore it with `afresh`";
 
@@ -39,6 +41,7 @@ pub(super) fn filling_task(map: &ClusterMap, subject: Subject) -> Option<TaskId>
     match subject {
         Subject::Vm(id) => map.vms.get(&id)?.creation_task,
         Subject::Volume(id) => map.restoring(id),
+        Subject::Image(id) => map.image(id)?.creation_task,
     }
 }
 
@@ -82,8 +85,8 @@ pub(super) fn step_for(map: &ClusterMap, part: &Part, request: &RestoreSite) -> 
 }
 
 impl Plan {
-    /// Plans the restore of a site, which is a whole cluster as `target` describes it. A part is one of the site's VMs or
-    /// volumes with its latest backup. Problems become obstacles or warnings in the plan.
+    /// Plans the restore of a site, which is a whole cluster as `target` describes it. A part is one of the site's
+    /// objects with its latest backup. Problems become obstacles or warnings in the plan.
     pub fn new(
         map: &ClusterMap,
         target: &str,
@@ -93,7 +96,8 @@ impl Plan {
     ) -> Result<Self, ApiError> {
         let mut chosen = Chosen::among(map, inventory.sites, request.cluster.as_deref())?;
         let (mut parts, deleted) = pair(&chosen, inventory.backups);
-        Successors::new(map).find(&mut parts);
+        let successors = Successors::new(map);
+        successors.find(&mut parts);
 
         // A backup may need a network that is newer than the description.
         let networks = &mut chosen.site.settings.networks;
@@ -106,10 +110,19 @@ impl Plan {
         let (plan, totals) = Default::default();
         let mut planner = Planner { map: map.clone(), target, request, devices, plan, totals };
         planner.check_source(&chosen, &inventory.unreadable);
+        for part in parts.iter_mut().filter(|part| part.object.subject_type == SubjectType::Image) {
+            if part.here.is_none()
+                && let Some(namesake) = successors.in_place_of(&part.object)
+            {
+                part.here = Some(namesake);
+                planner.warn_of(&part.object.name, NAMESAKES);
+            }
+            planner.expect_image(&part.object.name, step_for(map, part, request));
+        }
         chosen.site.settings.plan(&mut planner);
 
         for name in request.except.iter().filter(|name| parts.iter().all(|part| part.object.name != **name)) {
-            planner.refuse(format!("The site has no virtual machine or volume {name} to leave out."));
+            planner.refuse(format!("The site has no virtual machine, volume or image {name} to leave out."));
         }
 
         // Warn of objects that were restored from this site earlier, but match none of the parts.
@@ -233,7 +246,14 @@ impl Planner<'_> {
         }
     }
 
-    /// Adds one of the site's VMs or volumes to the plan. `step` says what the restore does with it.
+    /// Puts a stand-in for an image that will return into the map, so that the trials of the VMs find their CD-ROMs.
+    fn expect_image(&mut self, name: &str, step: SiteStep) {
+        if matches!(step, SiteStep::Restore | SiteStep::Restoring) {
+            self.map.images.insert(name.into(), Image { name: name.into(), ..Image::default() }.into());
+        }
+    }
+
+    /// Adds one of the site's objects to the plan. `step` says what the restore does with it.
     fn add(&mut self, part: Part, step: SiteStep) {
         let Object { subject_type, name, priority, ran, disk_of, .. } = part.object.clone();
         let backup = part.backup();
@@ -295,6 +315,10 @@ impl Planner<'_> {
         // memory.
         let disks: Vec<(&NewDisk, Option<u16>)> = match &new {
             Restored::Volume(disk, position) => vec![(disk, Some(*position))],
+            Restored::Image(image) => {
+                let all = [&image.disk].into_iter().chain(&image.further_disks);
+                all.map(|disk| &**disk).zip((0..).map(Some)).collect()
+            }
             Restored::Vm(vm, positions, ..) => {
                 if part.object.ran {
                     self.totals.memory_mib +=
@@ -339,7 +363,12 @@ impl Planner<'_> {
             return Ok(());
         }
 
-        // Try the restore on a copy of the map.
+        // Try the restore on a copy of the map. The stand-in of an image must make way for it.
+        if let Restored::Image(image) = &new {
+            let mut map = self.map.clone();
+            map.images.remove(&image.name);
+            return after_restore(&map, self.target, new).map(drop);
+        }
         after_restore(&self.map, self.target, new).map(drop)
     }
 

@@ -51,7 +51,7 @@ struct Run<'a> {
 }
 
 impl Repository<'_> {
-    /// Executes the `task` that restores a whole site: first its settings, then its VMs and volumes. `request` is the
+    /// Executes the `task` that restores a whole site: first its settings, then its objects. `request` is the
     /// operator's request as JSON. A failure of one of them does not stop the others, but fails the task at the end.
     pub(in crate::backups) async fn restore_site(
         &self,
@@ -124,7 +124,7 @@ impl Run<'_> {
         result.map_err(|error| ApiError::new(ErrorKind::Refused, error.to_string()))
     }
 
-    /// Restores the site's VMs and volumes, each in a task of its own on a free host, and starts the VMs. Returns when all
+    /// Restores the site's objects, each in a task of its own on a free host, and starts the VMs. Returns when all
     /// of these tasks have ended.
     async fn restore_all(&mut self, parts: Vec<Part>) -> Result<(), ApiError> {
         let Repository { shared, name, .. } = self.repository;
@@ -176,7 +176,7 @@ impl Run<'_> {
 
             // Begin the next restore if a host is free. Otherwise wait for the map to change.
             if let Some(host) = self.free_host(&map, &unable)
-                && let Some(part) = waiting.pop_front()
+                && let Some(part) = self.take_next(&mut waiting)
             {
                 match self.begin(&map, host, &part).await {
                     Ok(Some(task)) => _ = self.running.insert(task, part),
@@ -188,6 +188,13 @@ impl Run<'_> {
                 maps.changed().await.map_err(|_| deleted())?;
             }
         }
+    }
+
+    /// Takes the first part that waits for no image. A VM would otherwise lose its CD-ROM.
+    fn take_next(&self, waiting: &mut VecDeque<Part>) -> Option<Part> {
+        let is_ready = |part: &Part| !self.running.values().chain(&*waiting).any(|other| part.needs(other));
+        let at = waiting.iter().position(is_ready)?;
+        waiting.remove(at)
     }
 
     /// Switches on the restored VMs whose predecessors are switched on, or will not be. The leader then orders their
@@ -244,7 +251,7 @@ impl Run<'_> {
     async fn begin(&self, map: &ClusterMap, host: HostId, part: &Part) -> Result<Option<TaskId>, ApiError> {
         let Repository { shared, name: target, .. } = self.repository;
         let owners = part.object.owners.clone();
-        if let Some(subject) = Successors::new(map).of_any(&owners) {
+        if let Some(subject) = Successors::new(map).in_place_of(&part.object) {
             return Ok(filling_task(map, subject));
         }
 
@@ -317,7 +324,7 @@ impl Run<'_> {
         let map = self.repository.shared.map();
         let new = object.owners.first().and_then(|it| map.heirs.get(it)).filter(|heir| heir.task > self.task);
         let known = here.or(new.map(|heir| heir.subject).filter(|it| map.has_data_to_back_up(*it)));
-        let subject = known.or_else(|| Successors::new(&map).of_any(&object.owners));
+        let subject = known.or_else(|| Successors::new(&map).in_place_of(object));
         let subject = subject.filter(|it| map.name_of(*it).is_some()).ok_or_else(|| {
             ApiError::new(ErrorKind::NotFound, "it was deleted, or its restore failed; see `holdfast events`")
         })?;
