@@ -93,6 +93,9 @@ pub struct AddBackupTarget {
     /// Unit of deduplication in a new repository: a power of two from 64 KiB to 4 MiB. Defaults to $chunk_size.
     #[serde(default)]
     pub chunk_bytes: Option<u64>,
+    /// True to create the repository in a folder that is on this host's own file system, or that other hosts cannot open.
+    #[serde(default, skip_serializing_if = "crate::defaults::is_unset")]
+    pub force: bool,
 }
 
 /// A request to change a backup target. Omitted fields keep their values.

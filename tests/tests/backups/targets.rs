@@ -1,6 +1,7 @@
-//! Tests targets that are full, read-only or append-only.
+//! Tests targets that are full, read-only, append-only or not shared.
 
-use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::process::{ChildGuard, binary};
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{succeed, until, wait_for};
@@ -19,6 +20,42 @@ impl Drop for Mount {
         // The mount may have failed.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
+}
+
+/// Each host has its own mounts, and is no demo. An overlay stands for the share, because it is neither the system's file
+/// system nor in memory.
+#[test]
+fn a_new_repository_needs_a_share_of_all_hosts_and_an_existing_one_opens_anywhere() {
+    isolated(|| {
+        succeed("mount", &["--make-rshared", "/"]);
+        let environment = vec![("HOLDFAST_DEMO".to_owned(), "false".to_owned())];
+        let cluster = Cluster::with(Options { namespaces: true, environment, ..Options::new(2) });
+        let path = |name: &str| cluster.folder().join(name).display().to_string();
+        let refused = |name: &str| cluster.refused(1, &["backup", "target", "add", &path(name)]);
+
+        let said = refused("local");
+        assert!(said.contains("own file system") && said.contains("--force"), "{said}");
+        assert!(!cluster.folder().join("local").exists());
+
+        shell(&cluster, "echo sesame >password");
+        let password = format!("--password-file {}", path("password"));
+        cluster.run(1, &format!("backup target add {} {password} --create --force", path("local")));
+        cluster.run(1, "backup target rm default --yes");
+        cluster.run(1, &format!("backup target add {} {password} --name old", path("local")));
+
+        let _mounts = ["share", "layers"].map(|name| Mount(cluster.folder().join(name)));
+        shell(
+            &cluster,
+            "mkdir share layers; mount -t tmpfs none layers; cd layers; mkdir a b c
+            mount -t overlay nas -o lowerdir=a,upperdir=b,workdir=c ../share",
+        );
+        cluster.run(1, &format!("backup target add {} --name nas", path("share/first")));
+
+        succeed("nsenter", &["-m", "-t", &cluster.pid(2).to_string(), "umount", "-l", &path("share")]);
+        let said = refused("share/second");
+        assert!(said.contains("would fail on host-2"), "{said}");
+        assert_eq!(shell(&cluster, "ls -A share").trim(), "first");
+    });
 }
 
 #[test]

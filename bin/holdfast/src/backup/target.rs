@@ -95,6 +95,9 @@ pub struct Add {
     /// Unit of deduplication in a new repository, 64K to 4M; smaller chunks save space and cost memory [default: $chunk_size]
     #[arg(long, value_name = "SIZE", value_parser = bytes)]
     chunk_size: Option<u64>,
+    /// Create the repository even in a folder that is on this host's own file system, or that other hosts cannot open
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -245,6 +248,7 @@ impl Add {
             create: self.create,
             append_only: self.append_only,
             chunk_bytes: self.chunk_size,
+            force: self.force,
             bytes_per_second: self.connection.bandwidth,
             check_bytes: self.connection.check_limit,
             credentials: self.connection.credentials()?,

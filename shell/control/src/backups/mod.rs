@@ -2,6 +2,7 @@
 
 mod damage;
 pub mod disks;
+pub mod folders;
 mod images;
 mod listing;
 pub mod losses;

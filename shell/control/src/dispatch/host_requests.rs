@@ -1,7 +1,7 @@
 //! Passes each request of a host to the service that has declared it.
 
 use crate::access::{login_links, token_sync, trust};
-use crate::backups::{pictures, rehearsal, site::devices, targets};
+use crate::backups::{folders, pictures, rehearsal, site::devices, targets};
 use crate::disks::encryption;
 use crate::imports;
 use crate::liveness::{PeerWork, rpc::NoReply};
@@ -13,6 +13,7 @@ use crate::rpc::peers::OwnRequest;
 use crate::rpc::{HostRequest, fences, segment_keys};
 use crate::services::Services;
 use crate::snapshots;
+use crate::system::share_probe;
 use crate::update;
 use crate::vms::{self, guest_agent, shutdown, thumbnail};
 use crate::volumes::{check, clients, reservations, sessions};
@@ -151,6 +152,7 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
         rehearsal::PingAgent { process } => rehearsal::agent_answers(vms, process).await,
         pictures::GetPicture { task } => pictures::read_here(shared, task).await,
         targets::OpenBackupTarget { name } => targets::open_here(shared, &name).await,
+        folders::OpenProbe { probe } => share_probe::open(probe).await,
         devices::ListDevices {} => devices::local(),
     }
 }

@@ -5,4 +5,5 @@ pub mod folder_job;
 pub mod host_paths;
 pub mod path_job;
 pub mod programs;
+pub mod share_probe;
 pub mod unit;

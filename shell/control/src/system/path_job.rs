@@ -7,6 +7,7 @@
 
 use crate::system::folder_job;
 use crate::system::host_paths::{self, Place, descriptor_path};
+use crate::system::share_probe::{Access, Probe};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_consensus::blocking;
 use holdfast_import::disk::{self, DiskError};
@@ -35,6 +36,7 @@ pub(crate) enum Question {
     Resolve { path: String, place: Option<Place> },
     IsProtected(Place),
     TryDisk(String),
+    Probe(Probe, Access),
     WithoutZeros { path: String, runs: Vec<Run> },
 }
 
@@ -121,7 +123,7 @@ pub(crate) async fn in_time<T>(
 }
 
 /// Returns a new job's answer about the file `name`, and the job. Dropping the future or the job kills it.
-async fn ask<T: DeserializeOwned + Send + 'static>(
+pub(super) async fn ask<T: DeserializeOwned + Send + 'static>(
     name: &str,
     question: Question,
 ) -> Result<(T, Child), ApiError> {
@@ -195,6 +197,7 @@ pub fn run() -> io::Result<()> {
         Question::IsProtected(Place { folder, rest }) => {
             answer_and_wait(Ok(host_paths::is_protected(&folder, &rest)))
         }
+        Question::Probe(probe, access) => answer_and_wait(probe.execute(access)),
         Question::TryDisk(path) => {
             // An error is an answer too. The daemon explains it when it claims the disk.
             _ = holdfast_disk::peek(path.as_ref(), &[0]);

@@ -13,6 +13,8 @@ pub(crate) const JOBS: &str = "system-holdfast-jobs.slice";
 const PROTECTED: [&str; 4] = ["/usr", "/boot", "/efi", "/etc"];
 /// The folders that systemd empties at boot (file-hierarchy(7)).
 const VOLATILE: [&str; 3] = ["/tmp", "/run", "/dev/shm"];
+/// The folders whose file systems belong to the system.
+const SYSTEM: [&str; 5] = ["/", "/boot", "/tmp", "/usr", "/var"];
 const SCOPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns true if this process runs in the packaged unit.
@@ -43,8 +45,17 @@ pub(crate) fn awaits_mount(folder: &Path) -> bool {
 }
 
 /// Returns the folder at or above `path` for which `/etc/fstab` has a file system that is not mounted.
-pub fn missing_mount(path: &Path) -> Option<PathBuf> {
+pub(crate) fn missing_mount(path: &Path) -> Option<PathBuf> {
     MountTables::read().missing_mount(path)
+}
+
+/// Returns true if `path` is in memory, or on a file system that holds the system or `data_dir`. It need not exist.
+pub(crate) fn is_on_own_file_system(path: &Path, data_dir: &Path) -> bool {
+    // Resolving a path mounts a share that is mounted on demand, so read the table afterwards.
+    let path = resolved(path);
+    let own = SYSTEM.iter().map(|folder| resolved(folder.as_ref())).chain(existing_part(data_dir));
+    let own = Vec::from_iter(own);
+    MountTables::read().shares_file_system(&path, &own)
 }
 
 /// The file systems that should be mounted, and those that are, in the format of fstab(5).
@@ -78,6 +89,23 @@ impl MountTables {
             let folder = resolved(folder);
             path.starts_with(&folder) && nearest.is_none_or(|nearest| !nearest.starts_with(&folder))
         })
+    }
+
+    /// Returns true if `path` is in memory, or on the file system of one of `others`. The paths must have no links.
+    ///
+    /// The sources of the mounts are compared, because bind mounts and the subvolumes of Btrfs share them.
+    fn shares_file_system(&self, path: &Path, others: &[PathBuf]) -> bool {
+        let Some(found @ (_, kind)) = self.mount_of(path) else { return false };
+        ["tmpfs", "ramfs", "devtmpfs"].contains(&kind)
+            || others.iter().any(|it| self.mount_of(it) == Some(found))
+    }
+
+    /// Returns the source and the type of the file system that has `path`. A later mount hides an earlier one.
+    fn mount_of(&self, path: &Path) -> Option<(&str, &str)> {
+        let holds_path = |row: &&str| mount_points(row).any(|folder| path.starts_with(folder));
+        let depth = |row: &&str| mount_points(row).map(|folder| folder.components().count()).max();
+        let mut words = self.mounted.lines().filter(holds_path).max_by_key(depth)?.split_whitespace();
+        words.next().zip(words.nth(1))
     }
 }
 
@@ -138,6 +166,27 @@ mod tests {
         ];
         for (path, expected) in cases {
             assert_eq!(tables.missing_mount(Path::new(path)), expected.map(PathBuf::from), "{path}");
+        }
+    }
+
+    #[test]
+    fn only_a_share_or_another_disk_is_apart_from_the_system() {
+        let mounted = "/dev/sda2 / btrfs rw\n/dev/sda3 /var ext4 rw\n/dev/sda2 /home btrfs subvol=/@home\n\
+                       /dev/sda3 /srv/bound ext4 rw\nnone /mnt/memory tmpfs rw\n/dev/sdb1 /var/usb ext4 rw\n\
+                       systemd-1 /mnt/my\\040nas autofs rw\nnas:/a /mnt/my\\040nas nfs4 rw\n";
+        let tables = MountTables { wanted: String::new(), mounted: mounted.into() };
+        let own = ["/", "/var/lib/holdfast"].map(PathBuf::from);
+        for (path, is_own) in [
+            ("/mnt/backup/holdfast", true),
+            ("/var/backups", true),
+            ("/home/backups", true),
+            ("/srv/bound/backups", true),
+            ("/mnt/memory/backups", true),
+            ("/var/usb-stick", true),
+            ("/var/usb/backups", false),
+            ("/mnt/my nas", false),
+        ] {
+            assert_eq!(tables.shares_file_system(Path::new(path), &own), is_own, "{path}");
         }
     }
 

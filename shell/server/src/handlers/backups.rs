@@ -20,18 +20,15 @@ use holdfast_cluster::{
     self as cluster, Attempt, BackupCommand, BackupJob, BackupWork, ClusterMap, Command, ObjectType,
     Restored, Selector, SingleCommand, Subject,
 };
-use holdfast_consensus::blocking;
 use holdfast_control::backups::new_object::restored;
-use holdfast_control::backups::{Repository, begin_command, losses};
+use holdfast_control::backups::{Repository, begin_command, folders, losses};
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{TypedResult, rejected};
-use holdfast_control::system::unit::missing_mount;
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::delegation::check_backup;
 use holdfast_events::{BackupAction, Object};
 use holdfast_types::{VmId, VolumeId};
 use holdfast_worker::Operation;
-use std::path::PathBuf;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     targets::routes(routes)
@@ -113,17 +110,6 @@ fn new_password() -> String {
     format!("holdfast-backup-{:032x}", u128::from_be_bytes(random))
 }
 
-/// Refuses a folder whose share is not mounted. A new repository would lie on this host's own disk.
-async fn check_mounted(location: &str) -> Result<(), ApiError> {
-    let path = PathBuf::from(location);
-    let Some(folder) = blocking(move || missing_mount(&path)).await else { return Ok(()) };
-
-    let what = format!("/etc/fstab has a file system for {}, but none is mounted there", folder.display());
-    Err(ApiError::new(ErrorKind::Refused, what)
-        .hint("mount it on every host, and try again")
-        .field("location"))
-}
-
 impl Context {
     /// Starts a job as a task on this host.
     pub(super) async fn begin_backup_job(&self, job: BackupJob) -> Result<Task, ApiError> {
@@ -150,7 +136,6 @@ impl Context {
         // Only this request creates a repository. Afterwards, hosts use a folder only if the password opens one there.
         if location.starts_with('/') {
             self.shared.config.paths.check_writable(self.caller(), &location).await?;
-            check_mounted(&location).await?;
         }
         if location.starts_with("sftp:") && credentials.get("known-hosts-file").is_none_or(String::is_empty) {
             let what = "SFTP needs a file with the server's public key, to recognise the server";
@@ -190,10 +175,18 @@ impl Context {
             .map_err(rejected)?;
 
         let is_new = create || generated.is_some();
-        let (id, backups) = Repository::new(&self.shared, &name, &new)
-            .with_chunk_bytes(request.chunk_bytes)
-            .connect(is_new)
-            .await?;
+        let is_folder = new.location.starts_with('/');
+        if is_folder && is_new && !request.force {
+            folders::check_new(&self.shared, &new.location).await?;
+        }
+
+        let repository = Repository::new(&self.shared, &name, &new).with_chunk_bytes(request.chunk_bytes);
+        let connected = repository.connect(is_new).await;
+        if is_folder && !is_new && connected.is_err() {
+            // A share that is not mounted explains the failure better.
+            folders::check_mounted(&new.location).await?;
+        }
+        let (id, backups) = connected?;
         new.repository = id;
         new.is_password_unconfirmed = is_new;
 
