@@ -112,7 +112,10 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
             return Ok(json!(repository.inventory(before, &avoided)?));
         }
         Operation::Forget { backups } => repository.forget(&backups)?,
-        Operation::Prune { is_now } => return Ok(json!(super::locking::prune(repository, is_now)?)),
+        Operation::Prune { is_now } => {
+            let used_bytes = super::locking::prune(repository, is_now)?;
+            return Ok(json!((used_bytes, repository.remaining_uploads().map(|error| error.message))));
+        }
         Operation::Check { reading, is_damaged } => {
             if is_damaged {
                 repository.drop_copies(Reading::Everything)?;

@@ -148,6 +148,9 @@ pub struct PruneBackupTarget {
 pub struct PruneReport {
     /// Size of the repository afterwards.
     pub used_bytes: u64,
+    /// The reason why unfinished uploads may remain in the target. They are not part of `used_bytes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A new backup target.

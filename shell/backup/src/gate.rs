@@ -168,4 +168,8 @@ impl Transport for Watched {
     fn remove_unfinished(&self, age: Duration) {
         self.inner.remove_unfinished(age);
     }
+
+    fn abort_uploads(&self, age: Duration) -> Result<()> {
+        self.inner.abort_uploads(age)
+    }
 }

@@ -28,6 +28,7 @@ mod space;
 mod storage;
 mod survey;
 mod transport;
+mod uploads;
 mod write;
 
 use std::io;

@@ -20,6 +20,7 @@ use tokio::runtime::Runtime;
 
 use crate::rest::{MEDIA_TYPE, RETRY_PAUSES, advice, list_config, parse_list};
 use crate::transport::{Kind, Transport};
+use crate::uploads::Uploads;
 
 /// Limit for one request. It lets a slow line upload a whole pack; rclone notices a dead line much earlier.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -45,6 +46,8 @@ pub(crate) struct Rclone {
     remote: Remote,
     /// True if an interrupted upload leaves a part of its file.
     writes_in_place: bool,
+    /// `None` unless the target is an S3 bucket.
+    uploads: Option<Uploads>,
     sender: SendRequest<Bytes>,
     runtime: Runtime,
     /// Latest complaint on rclone's standard error, without secrets.
@@ -90,7 +93,10 @@ impl Rclone {
     pub(crate) fn s3(target: &Target, endpoint: &str, path: &str) -> Result<Self> {
         // Object Lock demands a checksum with each upload. Rclone sends one only with the parts of a multipart upload.
         let options = [("TYPE", "s3"), ("PROVIDER", "Other"), ("ENDPOINT", endpoint), ("UPLOAD_CUTOFF", "0")];
-        Self::start(Remote::new(target, path, &options, S3_CREDENTIALS)?)
+        Ok(Self {
+            uploads: Some(Uploads::new(target, endpoint, path)),
+            ..Self::start(Remote::new(target, path, &options, S3_CREDENTIALS)?)?
+        })
     }
 
     pub(crate) fn sftp(target: &Target, user: &str, host: &str, port: u16, path: &str) -> Result<Self> {
@@ -159,7 +165,7 @@ impl Rclone {
             io::Result::Ok(sender)
         })?;
 
-        Ok(Self { remote, writes_in_place: false, sender, runtime, log, _process: process })
+        Ok(Self { remote, writes_in_place: false, uploads: None, sender, runtime, log, _process: process })
     }
 
     /// Sends a request, and repeats it after a failure. Returns `None` if the file is missing and the request allows that.
@@ -179,13 +185,17 @@ impl Rclone {
         };
         std::thread::sleep(LOG_DELAY);
         let log = self.log.lock().clone();
-        // The server's log has only a dump of pointers for a failed list.
-        let log = if log.contains("list failed") {
-            self.remote.run(&["lsf"], &["/keys"]).err().unwrap_or(log)
-        } else {
-            log
-        };
+        let log = if log.contains("list failed") { self.explain_failed_list(request) } else { log };
         Err(self.failure(&request.method, &request.path, if log.is_empty() { &cause } else { &log }))
+    }
+
+    /// Returns the reason for a failed list, of which rclone's server logs only a dump of pointers. Any page of the list
+    /// may have failed, so it repeats the whole list with a command that gives a message.
+    fn explain_failed_list(&self, request: &Request<'_>) -> String {
+        // The dump is stale if another kind of request has failed.
+        let Some(folder) = request.path.strip_suffix('/') else { return String::new() };
+        let repeated = self.remote.run(&["size", "--fast-list"], &[&format!("/{folder}")]);
+        repeated.err().unwrap_or_else(|| "the server did not send the whole list".into())
     }
 
     fn failure(&self, method: &Method, path: &str, cause: &str) -> Error {
@@ -263,7 +273,8 @@ impl Transport for Rclone {
         }
         let temporary = format!("{UNFINISHED}/{}", Id::random().to_hex().as_str());
         upload(&temporary)?;
-        let rename = || self.remote.run(&["moveto"], &[&format!("/{temporary}"), &format!("/{name}")]);
+        let rename =
+            || self.remote.run(&["moveto"], &[&format!("/{temporary}"), &format!("/{name}")]).map(drop);
         let renamed = RETRY_PAUSES.into_iter().fold(rename(), |result, pause| {
             result.inspect_err(|_| std::thread::sleep(pause)).or_else(|_| rename())
         });
@@ -277,6 +288,20 @@ impl Transport for Rclone {
                 .remote
                 .run(&["delete", &format!("--min-age={}s", age.as_secs())], &[&format!("/{UNFINISHED}")]);
         }
+    }
+
+    fn abort_uploads(&self, age: Duration) -> Result<()> {
+        let Some(uploads) = &self.uploads else { return Ok(()) };
+        let listing = self.remote.run(&["backend", "list-multipart-uploads"], &[""]);
+
+        listing.and_then(|listing| uploads.abort_old(&listing, age)).map_err(|cause| {
+            let message = format!(
+                "unfinished uploads may remain at {}: {cause}; allow the key s3:ListBucketMultipartUploads, \
+                 s3:ListMultipartUploadParts and s3:AbortMultipartUpload",
+                self.remote.location
+            );
+            Error::new(ErrorKind::Storage, message)
+        })
     }
 
     fn remove(&self, kind: Kind, id: &Id) -> Result<()> {
@@ -333,13 +358,13 @@ impl Remote {
         command
     }
 
-    /// Runs a separate process, and returns its last complaint if it fails.
-    fn run(&self, action: &[&str], suffixes: &[&str]) -> std::result::Result<(), String> {
+    /// Runs a separate process, and returns its output, or its last complaint if it fails.
+    fn run(&self, action: &[&str], suffixes: &[&str]) -> std::result::Result<Vec<u8>, String> {
         let output = self.command(action, suffixes).arg("--retries=1").output();
         let output = output.map_err(|cause| format!("cannot start rclone: {cause}"))?;
         let mut last = format!("rclone ended with {}", output.status);
         self.each_complaint(&output.stderr[..], |complaint| last = complaint);
-        if output.status.success() { Ok(()) } else { Err(last) }
+        if output.status.success() { Ok(output.stdout) } else { Err(last) }
     }
 
     /// Calls `receive` with each complaint in rclone's log, without its date and any secret. A complaint of several lines

@@ -94,6 +94,7 @@ pub struct Repository {
     pub unlocked: Option<holdfast_backup_core::UnlockedKey>,
     bypassed_damage: OnceLock<Error>,
     wrong_snapshot: OnceLock<Error>,
+    pub(crate) remaining_uploads: parking_lot::Mutex<Option<Error>>,
 }
 
 impl std::fmt::Debug for Repository {
@@ -162,6 +163,7 @@ impl Repository {
             bad_packs: Default::default(),
             bypassed_damage: OnceLock::new(),
             wrong_snapshot: OnceLock::new(),
+            remaining_uploads: Default::default(),
         })
     }
 

@@ -137,16 +137,7 @@ impl Rest {
             curl.args(["-T", "/proc/self/fd/0"]).stdin(anonymous_file(body, MemfdFlags::CLOEXEC)?);
         }
 
-        let mut output =
-            curl.output().map_err(|cause| io::Error::other(format!("cannot start curl: {cause}")))?;
-        if !output.status.success() {
-            let complaint = String::from_utf8_lossy(&output.stderr);
-            return Err(io::Error::other(complaint.lines().next().unwrap_or("curl was killed")));
-        }
-
-        // curl appends the HTTP status to the body.
-        let status = output.stdout.split_off(output.stdout.len().saturating_sub(STATUS_DIGITS));
-        Ok((StatusCode::from_bytes(&status).map_err(io::Error::other)?, output.stdout.into()))
+        run_curl(&mut curl)
     }
 
     fn failure(&self, method: &Method, path: &str, cause: &str) -> Error {
@@ -241,7 +232,20 @@ pub(crate) fn parse_list(location: &str, body: &[u8]) -> Result<Vec<(Id, u32)>> 
     Ok(entries.into_iter().flatten().filter_map(file).collect())
 }
 
-fn anonymous_file(content: &[Bytes], flags: MemfdFlags) -> io::Result<File> {
+/// Runs curl, whose options must make it append the HTTP status to the body. Returns both.
+pub(crate) fn run_curl(curl: &mut Command) -> io::Result<(StatusCode, Bytes)> {
+    let mut output =
+        curl.output().map_err(|cause| io::Error::other(format!("cannot start curl: {cause}")))?;
+    if !output.status.success() {
+        let complaint = String::from_utf8_lossy(&output.stderr);
+        return Err(io::Error::other(complaint.lines().next().unwrap_or("curl was killed")));
+    }
+
+    let status = output.stdout.split_off(output.stdout.len().saturating_sub(STATUS_DIGITS));
+    Ok((StatusCode::from_bytes(&status).map_err(io::Error::other)?, output.stdout.into()))
+}
+
+pub(crate) fn anonymous_file(content: &[Bytes], flags: MemfdFlags) -> io::Result<File> {
     let mut file = File::from(memfd_create("curl", flags)?);
     content.iter().try_for_each(|piece| file.write_all(piece)).map(|()| file)
 }

@@ -80,6 +80,11 @@ impl Repository {
         }
     }
 
+    /// Returns the reason why the last pruning could not abort the unfinished uploads.
+    pub fn remaining_uploads(&self) -> Option<Error> {
+        self.remaining_uploads.lock().clone()
+    }
+
     /// Returns true if the target may be full. Servers have no common way to report that, so every refused change counts.
     fn may_be_full(&self, error: &Error) -> bool {
         self.gate.take_failed_change() && error.kind == ErrorKind::Storage
@@ -88,7 +93,11 @@ impl Repository {
     fn prune_once(&self, access: Access, keep_checkpoints: Duration, options: &PruneOptions) -> Result<()> {
         self.gate.check_may_delete()?;
         let prune = || {
-            self.gate.transport().remove_unfinished(keep_checkpoints.min(self.settings.keep_unused));
+            let age = keep_checkpoints.min(self.settings.keep_unused);
+            self.gate.transport().remove_unfinished(age);
+            // A key without the rights for this must still free the space of deleted backups.
+            *self.remaining_uploads.lock() = self.gate.transport().abort_uploads(age).err();
+
             let now = Timestamp::now();
             let mut all = self.snapshots_to_change()?.complete()?;
             let old = all.readable.extract_if(.., |snapshot| {

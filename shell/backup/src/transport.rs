@@ -54,4 +54,8 @@ pub(crate) trait Transport: Send + Sync {
     fn remove(&self, kind: Kind, id: &Id) -> Result<()>;
     /// Tries to delete the files of writes that were interrupted at least `_age` ago.
     fn remove_unfinished(&self, _age: Duration) {}
+    /// Aborts the uploads that were interrupted at least `_age` ago, and that a server keeps apart from its files.
+    fn abort_uploads(&self, _age: Duration) -> Result<()> {
+        Ok(())
+    }
 }

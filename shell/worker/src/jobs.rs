@@ -115,7 +115,7 @@ pub enum Operation {
     Verify { backup: String, expected: Option<Vec<ExpectedDisk>> },
     /// Removes backups, and returns `()`.
     Forget { backups: Vec<String> },
-    /// Prunes the repository, and returns the bytes that it uses afterwards: `u64`.
+    /// Prunes the repository, and returns the bytes that it uses afterwards, and any warning: `(u64, Option<String>)`.
     Prune { is_now: bool },
     /// Checks the repository, and returns `Findings`.
     Check {

@@ -228,6 +228,7 @@ impl Prune {
             let task = client.send(&PRUNE_BACKUP_TARGET, &name, &PruneBackupTarget { now: self.now }).await?;
             let done: PruneReport =
                 report(client, task.id, json, "remove the cause, and prune again").await?;
+            output::warnings(&Vec::from_iter(done.warning.iter().map(|it| format!("warning: {it}"))))?;
             let rest = if self.now { "" } else { " Without --now, unused data stays for up to two days." };
             output::done(
                 json,

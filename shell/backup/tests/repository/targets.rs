@@ -147,6 +147,14 @@ fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
         assert!(error.kind == ErrorKind::Storage && error.message.contains("status code: 503"), "{error}");
     }
 
+    let through = |inspect: fn(&str) -> bool| {
+        let port = endpoint.rsplit(':').next().unwrap().parse().unwrap();
+        let port = servers::relay(port, move |line| inspect(line).then_some("403 Forbidden"));
+        Target { location: format!("s3:http://127.0.0.1:{port}/plain/a"), ..login("plain", "backup-secret") }
+    };
+    pruning_aborts_only_its_own_old_uploads(&login("plain", "backup-secret"), &s3);
+    refusals_by_s3_are_explained(&through);
+
     // Store a backup in a bucket that keeps each version for a day.
     let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
         <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
@@ -191,6 +199,51 @@ fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
     ]);
     run(rclone.env_remove("AWS_CA_BUNDLE").arg(":s3:locked/a").arg(copy.path()));
     assert_restores(&Repository::open(&in_folder(copy.path())).unwrap(), &backup, 0, &image);
+}
+
+/// The repository is the folder `a` of the bucket `plain`. `s3` sends a request with a method, a path and options of curl.
+fn pruning_aborts_only_its_own_old_uploads(target: &Target, s3: &dyn Fn(&str, &str, &[&str]) -> String) {
+    let id = "ab".repeat(32);
+    let own = [format!("a/data/ab/{id}"), format!("a/index/{id}")];
+    let foreign = [format!("a/nested/index/{id}"), format!("ab/index/{id}")];
+    for key in own.iter().chain(&foreign) {
+        let begun = s3("POST", &format!("plain/{key}?uploads="), &["-f"]);
+        let upload = begun.split_once("<UploadId>").unwrap().1.split_once('<').unwrap().0;
+        if *key != own[1] {
+            s3("PUT", &format!("plain/{key}?partNumber=1&uploadId={upload}"), &["-fd", "part"]);
+        }
+    }
+    let remaining = || {
+        let listing = s3("GET", "plain?uploads=", &["-f"]);
+        let all = own.iter().chain(&foreign).map(|key| listing.contains(&format!("<Key>{key}<")));
+        Vec::from_iter(all)
+    };
+
+    let mut repository = Repository::open(target).unwrap();
+    repository.prune().unwrap();
+    assert_eq!(remaining(), [true; 4], "a running backup may own them");
+
+    // This server tells no age of an upload without a part.
+    repository.settings.keep_unused = Duration::from_millis(1);
+    repository.prune().unwrap();
+    assert_eq!(remaining(), [false, true, true, true]);
+
+    repository.prune_now().unwrap();
+    assert_eq!((remaining(), repository.remaining_uploads()), (vec![false, false, true, true], None));
+}
+
+/// `through` returns the target behind a relay, which refuses the requests whose first line the given function selects.
+fn refusals_by_s3_are_explained(through: &dyn Fn(fn(&str) -> bool) -> Target) {
+    let repository =
+        Repository::open(&through(|line| line.contains("uploads") && line.starts_with("GET"))).unwrap();
+    repository.prune_now().unwrap();
+    let warning = repository.remaining_uploads().unwrap().message;
+    assert!(warning.contains("403") && warning.contains("s3:ListBucketMultipartUploads"), "{warning}");
+
+    // The list of the keys still works, as it does if only a later page of a long list fails.
+    let repository = Repository::open(&through(|line| line.contains("prefix=a%2Fsnapshots"))).unwrap();
+    let message = repository.list().unwrap_err().message;
+    assert!(message.contains("403") && !message.contains("0x"), "{message}");
 }
 
 #[test]

@@ -93,12 +93,16 @@ impl Repository<'_> {
         // No backup succeeds in a full target, so nothing else would apply a shorter retention.
         let map = self.shared.map();
         self.apply_retention(&Vec::from_iter(super::all_subjects(&map))).await?;
-        let used_bytes = self.run(Operation::Prune { is_now }).await?;
+
+        let (used_bytes, warning): (u64, Option<String>) = self.run(Operation::Prune { is_now }).await?;
+        if let Some(warning) = &warning {
+            tracing::warn!("backup target {}: {warning}", self.name);
+        }
         self.record_size(used_bytes).await;
         if map.backup_targets.get(self.name).is_some_and(|target| target.is_used) {
             // The pruning deletes a description that has lost data. A failure has its own alarm.
             let _ = self.describe_site().await;
         }
-        Ok(PruneReport { used_bytes })
+        Ok(PruneReport { used_bytes, warning })
     }
 }
