@@ -19,7 +19,7 @@ const SKIPPED_FOLDERS: &[&str] = &[".git", "target", ".holdfast", "node_modules"
 /// Dependency layers from the bottom up. A package may depend only on packages in lower layers.
 const LAYERS: &[&[&str]] = &[
     &["terraform-provider-holdfast"],
-    &["holdfast-types", "holdfast-checksum", "holdfast-settings", "holdfast-backup-core"],
+    &["holdfast-types", "holdfast-checksum", "holdfast-settings", "holdfast-backup-core", "holdfast-text"],
     &[
         "holdfast-alarm",
         "holdfast-liveness",
