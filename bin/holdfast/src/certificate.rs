@@ -5,10 +5,8 @@ use crate::global::Context;
 use crate::output;
 use clap::Subcommand;
 use holdfast_api::certificate::{
-    CERTIFICATE, CertificateStatus, MAX_PEM_BYTES, REMOVE_CERTIFICATE, SET_CERTIFICATE, SetCertificate,
+    CERTIFICATE, CertificateStatus, REMOVE_CERTIFICATE, SET_CERTIFICATE, SetCertificate,
 };
-use std::fs::File;
-use std::io::Read;
 use std::path::PathBuf;
 
 /// Use your own certificate for the console and the API
@@ -90,14 +88,8 @@ fn describe(status: &CertificateStatus) -> String {
     output::fields(14, &rows)
 }
 
-/// Reads one byte more than the limit, so that the host refuses a long file and does not accept a part of it.
 pub fn read_pem(path: PathBuf) -> Result<String, Failure> {
-    let mut bytes = Vec::new();
-    let limit = MAX_PEM_BYTES as u64 + 1;
-    let read = match path.as_os_str() == "-" {
-        true => std::io::stdin().take(limit).read_to_end(&mut bytes),
-        false => File::open(&path).and_then(|file| file.take(limit).read_to_end(&mut bytes)),
-    };
-    read.map_err(|source| Failure::File { path, source })?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    let advice = "save PEM as UTF-8; convert DER with `openssl x509 -inform der -in FILE` or `openssl pkey -in FILE`, and \
+                  a .pfx file with `openssl pkcs12 -noenc -in FILE`";
+    crate::value::read_text_or_advise(&path, advice)
 }

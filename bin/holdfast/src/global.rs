@@ -159,8 +159,7 @@ impl Context {
             let error = ApiError::new(ErrorKind::Invalid, "--token-file takes a file, not the token itself");
             return Err(error.hint("store the token in a file that only you can read").into());
         }
-        let text = std::fs::read_to_string(&path);
-        let text = text.map_err(|source| Failure::File { path: path.clone(), source })?;
+        let text = crate::value::read_text(&path)?;
         Client::with_token(address, &text).map_err(|source| Failure::TokenFile { path, source })
     }
     /// Returns the value of `--connect`, for a command that needs it.

@@ -52,10 +52,9 @@ impl TokenArgument {
         }
         let text = match terminal::ask_secret("Join token")? {
             Some(typed) => typed,
-            None => std::io::read_to_string(std::io::stdin())
-                .map_err(|source| Failure::File { path: "-".into(), source })?,
+            None => crate::value::read_text("-".as_ref())?,
         };
-        text.trim().parse().map_err(|error: TokenError| {
+        holdfast_text::trim(&text).parse().map_err(|error: TokenError| {
             ApiError::new(ErrorKind::Invalid, format!("invalid join token on standard input: {error}")).into()
         })
     }

@@ -127,10 +127,13 @@ pub fn saved_client(remote: &Remote) -> Result<Client, Failure> {
     Client::with_token(remote.address()?, &token).map_err(|_| Failure::NoTokenFile)
 }
 
-/// Reads a password from `file`, which `option` names, or else asks for it.
+/// Reads an existing password from `file`, which `option` names, or else asks for it.
 pub fn secret(file: Option<PathBuf>, prompt: &str, option: &str) -> Result<String, Failure> {
-    let secret =
-        if file.is_some() { value::read_secret(file.as_deref()) } else { terminal::ask_secret(prompt) };
+    let secret = if file.is_some() {
+        value::read_existing_password(file.as_deref())
+    } else {
+        terminal::ask_secret(prompt)
+    };
     secret?.ok_or_else(|| {
         let what = "there is no terminal to ask for the password";
         ApiError::new(ErrorKind::Invalid, what).hint(format!("give {option}")).into()
@@ -144,7 +147,7 @@ pub fn code() -> Result<String, Failure> {
 /// Asks for a line on the terminal, or else reads it from the standard input.
 fn hidden_line(prompt: &str) -> Result<String, Failure> {
     let line = terminal::ask_secret(prompt)?.or_else(|| io::stdin().lines().next()?.ok());
-    Ok(line.unwrap_or_default().trim().to_owned())
+    Ok(holdfast_text::trim(&line.unwrap_or_default()).to_owned())
 }
 
 fn fingerprint(saved: &str) -> &str {

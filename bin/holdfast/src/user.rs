@@ -192,9 +192,12 @@ fn enable_totp(context: &Context, password_file: Option<PathBuf>) -> Result<(), 
 }
 
 fn new_password(file: Option<PathBuf>) -> Result<String, Failure> {
-    let is_typed = file.is_none();
-    let password = secret(file, "New password", "--password-file")?;
-    if is_typed && password != secret(None, "Repeat it", "--password-file")? {
+    if let Some(password) = value::read_secret(file.as_deref())? {
+        return Ok(password);
+    }
+
+    let password = secret(None, "New password", "--password-file")?;
+    if password != secret(None, "Repeat it", "--password-file")? {
         let what = "the two passwords differ, so nothing was changed";
         return Err(ApiError::new(ErrorKind::Invalid, what).hint("try again").into());
     }

@@ -1,10 +1,14 @@
-//! Parsers that validate option values before any request is sent.
+//! Parsers that validate option values before any request is sent, and the readers of the files that options name.
 
 use crate::failure::Failure;
 use holdfast_api::paths::ID_PREFIX;
 use holdfast_api::{ApiError, ErrorKind, size};
 use holdfast_control::config::{MAX_NAME, is_valid_name};
+use holdfast_text::NotText;
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -15,6 +19,8 @@ pub use holdfast_grammar::{TIME_UNITS, duration};
 const BLOCK: u64 = 4096;
 /// Granularity of VM memory sizes, in bytes.
 const MEBIBYTE: u64 = 1 << 20;
+/// Maximum size of a text file. A larger one is probably a disk or a device that was named by mistake.
+const MAX_TEXT_FILE_BYTES: usize = 4 << 20;
 
 /// Validates the name of a volume, pool, host or cluster.
 pub fn name(text: &str) -> Result<String, String> {
@@ -142,12 +148,57 @@ pub fn duration_text(seconds: u64) -> String {
     format!("{}{unit}", seconds / length)
 }
 
-/// Reads a secret from a file, without the end of its line.
+/// Reads a person's text file. `-` stands for the standard input.
+pub fn read_text(path: &Path) -> Result<String, Failure> {
+    read_text_or_advise(path, NotText::ADVICE)
+}
+
+/// Works like [`read_text`] for a kind of file that also has a binary form. `advice` says how to get the text.
+pub fn read_text_or_advise(path: &Path, advice: &str) -> Result<String, Failure> {
+    decode(path, &read_bytes(path)?, advice)
+}
+
+/// Reads a secret from a file, without the white space around it.
 pub fn read_secret(path: Option<&Path>) -> Result<Option<String>, Failure> {
-    let read = |path: &Path| {
-        std::fs::read_to_string(path).map_err(|source| Failure::File { path: path.into(), source })
+    Ok(path.map(read_text).transpose()?.map(|text| text.trim().to_owned()))
+}
+
+/// Reads the password of a user or a repository that may exist already.
+///
+/// Version 0.2 made it from all bytes of a file in UTF-8, except the end of the line. The host needs them all, and tries
+/// the password with and without the invisible ones.
+pub fn read_existing_password(path: Option<&Path>) -> Result<Option<String>, Failure> {
+    let Some(path) = path else { return Ok(None) };
+    let text = String::from_utf8(read_bytes(path)?)
+        .or_else(|other| decode(path, other.as_bytes(), NotText::ADVICE))?;
+    Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()))
+}
+
+fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    let limit = MAX_TEXT_FILE_BYTES as u64 + 1;
+    let read = if path == "-" {
+        io::stdin().take(limit).read_to_end(&mut bytes)
+    } else {
+        File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes))
     };
-    Ok(path.map(read).transpose()?.map(|text| text.trim_end_matches(['\r', '\n']).to_owned()))
+    read.map_err(|source| Failure::File { path: path.into(), source })?;
+
+    if bytes.len() > MAX_TEXT_FILE_BYTES {
+        let why = format!("it has more than {} MiB", MAX_TEXT_FILE_BYTES >> 20);
+        return Err(unusable_file(path, why, "check that it is the right file"));
+    }
+    Ok(bytes)
+}
+
+fn decode(path: &Path, bytes: &[u8], advice: &str) -> Result<String, Failure> {
+    holdfast_text::decode(bytes).map(String::from).map_err(|why| unusable_file(path, why, advice))
+}
+
+/// Returns the failure for a file with the wrong content.
+pub fn unusable_file(path: &Path, why: impl Display, advice: &str) -> Failure {
+    let what = format!("cannot use the file {}: {why}", path.display());
+    ApiError::new(ErrorKind::Invalid, what).hint(advice).into()
 }
 
 /// Makes a file path absolute, because the daemon has a different working directory. URLs are returned

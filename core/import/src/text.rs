@@ -41,14 +41,22 @@ pub(crate) fn declared_encoding(bytes: &[u8]) -> Result<&'static Encoding, Refus
     })
 }
 
-/// Decodes a file by its byte order mark or its declaration. Invalid bytes become U+FFFD.
+/// Decodes a file by its byte order mark, or else by the encoding that its format lets it declare.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Refusal> {
     if bytes.len() > MAX_DESCRIPTOR_BYTES {
         let what =
             format!("the file has more than {} MiB, so it is no descriptor", MAX_DESCRIPTOR_BYTES >> 20);
         return Err(Refusal::no_descriptor(&what));
     }
-    Ok(declared_encoding(bytes)?.decode(bytes).0)
+    let (text, encoding, had_errors) = declared_encoding(bytes)?.decode(bytes);
+    if had_errors {
+        let what = format!("the file is not valid text in {}", encoding.name());
+        return Err(Refusal::new(
+            what,
+            "if it is a descriptor, save it in that encoding, or declare its own",
+        ));
+    }
+    Ok(text)
 }
 
 /// Parses a number. The error message ends with "is not a number of" and `what`.

@@ -1,7 +1,5 @@
 //! Recognises files that are mistaken for disk images. `qemu-img` would call most of them raw disks.
 
-use alloc::{string::String, vec::Vec};
-
 /// The first bytes of archives and compressed files, by the name of the format.
 const ARCHIVES: [(&str, &[u8]); 12] = [
     ("lzma", b"\x5d\0\0"),
@@ -56,12 +54,9 @@ impl ForeignFile {
         }
 
         let head = head.get(..Self::HEAD_BYTES).unwrap_or(head);
-        // Reduce UTF-16 text to the low byte of each character. All markers below are ASCII.
-        let narrow: Vec<u8> = match head {
-            [0xff, 0xfe, rest @ ..] | [0xfe, 0xff, _, rest @ ..] => rest.iter().step_by(2).copied().collect(),
-            _ => head.to_vec(),
-        };
-        let text = String::from_utf8_lossy(narrow.split(|byte| *byte == 0).next()?).to_ascii_lowercase();
+        // Most of these files are binary, so invalid bytes are no error.
+        let (text, _, _) = encoding_rs::UTF_8.decode(head);
+        let text = text.split('\0').next()?.to_ascii_lowercase();
         let begins_a_line = |start: &str| text.lines().any(|line| line.trim_start().starts_with(start));
 
         if head.get(TAR_MAGIC_AT..).is_some_and(|rest| rest.starts_with(b"ustar")) || has_tar_numbers(head) {
@@ -107,6 +102,7 @@ mod tests {
             ("<?xml version='1.0'?><Envelope>", Some(ForeignFile::Ovf)),
             (".encoding = \"UTF-8\"\nvirtualHW.version = \"19\"", Some(ForeignFile::Vmx)),
             ("# Disk DescriptorFile\n", Some(ForeignFile::VmdkDescriptor)),
+            ("\u{feff}# Disk DescriptorFile\r\n", Some(ForeignFile::VmdkDescriptor)),
             ("KDMV\x01\0\n# Disk DescriptorFile\n", None),
             ("<domain type='kvm'/>", None),
             ("<html>404</html>", Some(ForeignFile::Html)),

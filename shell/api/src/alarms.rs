@@ -134,7 +134,7 @@ pub enum Via {
         #[serde(default)]
         user: String,
         /// The user's password.
-        #[serde(default)]
+        #[serde(default, deserialize_with = "crate::text::trimmed")]
         password: String,
         /// Sender address, with or without a display name.
         from: String,
@@ -144,20 +144,23 @@ pub enum Via {
     /// Delivery by HTTP POST with the JSON body `{about, cluster, host, alarms: [Alarm], effects: [Alarm]}`.
     Webhook {
         /// URL of the webhook.
+        #[serde(deserialize_with = "crate::text::trimmed")]
         url: String,
         /// Key for signing webhook requests. The `X-Holdfast-Signature` header of each request is `sha256=`
         /// followed by the HMAC of the body under this key.
-        #[serde(default)]
+        #[serde(default, deserialize_with = "crate::text::trimmed")]
         secret: String,
     },
     /// Delivery to a chat service that accepts `{"text": …}`: Slack, Mattermost, Rocket.Chat or Teams.
     Chat {
         /// URL of the chat service's incoming webhook.
+        #[serde(deserialize_with = "crate::text::trimmed")]
         url: String,
     },
     /// Delivery to an Alertmanager, which does its own grouping and routing.
     Alertmanager {
         /// URL of the Alertmanager, such as `http://HOST:9093`.
+        #[serde(deserialize_with = "crate::text::trimmed")]
         url: String,
     },
 }
@@ -186,6 +189,7 @@ pub struct AddAlarmTarget {
 #[serde(deny_unknown_fields)]
 pub struct ChangeAlarmTarget {
     /// URL of the mail server, webhook, chat service or Alertmanager.
+    #[serde(default, deserialize_with = "crate::text::trimmed")]
     pub url: Option<String>,
     /// Sender address of a mail target.
     pub from: Option<String>,
@@ -194,8 +198,10 @@ pub struct ChangeAlarmTarget {
     /// User name for the mail server.
     pub user: Option<String>,
     /// Password for the mail server. The stored password is never sent to another server.
+    #[serde(default, deserialize_with = "crate::text::trimmed")]
     pub password: Option<String>,
     /// Key for signing the requests of a webhook.
+    #[serde(default, deserialize_with = "crate::text::trimmed")]
     pub secret: Option<String>,
     /// Minimum severity of the alarms to send.
     pub min_severity: Option<Severity>,

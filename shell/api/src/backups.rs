@@ -79,7 +79,7 @@ pub struct AddBackupTarget {
     pub create: bool,
     /// For S3: `access-key`, `secret-key` and optionally `region`. For SFTP: `key-file` and `known-hosts-file`, as
     /// paths on every host. For a REST server: optionally `rest-user` and `rest-password`.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::text::trimmed")]
     pub credentials: BTreeMap<String, String>,
     /// True if the cluster must delete nothing there. Only the server can enforce that against an intruder.
     #[serde(default)]
@@ -107,6 +107,7 @@ pub struct ChangeBackupTarget {
     /// Another password that opens the repository.
     pub password: Option<String>,
     /// The credentials to replace. An empty value removes one.
+    #[serde(deserialize_with = "crate::text::trimmed")]
     pub credentials: BTreeMap<String, String>,
     /// True if the cluster must delete nothing there.
     pub append_only: Option<bool>,

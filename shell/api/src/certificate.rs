@@ -5,8 +5,6 @@ use crate::endpoint::{Empty, Endpoint, Role};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use holdfast_net::console_certificate::MAX_PEM_BYTES;
-
 /// A request to install or replace the certificate on all hosts.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -14,8 +12,10 @@ pub struct SetCertificate {
     /// DNS name under which browsers reach the console.
     pub name: String,
     /// The server's certificate and its intermediate certificates in PEM, in any order.
+    #[serde(deserialize_with = "crate::text::pem")]
     pub chain: String,
     /// The unencrypted private key in PEM.
+    #[serde(deserialize_with = "crate::text::pem")]
     pub key: String,
 }
 

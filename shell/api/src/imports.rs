@@ -24,10 +24,13 @@ pub struct ImportVms {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upload: Option<String>,
     /// The fingerprint of one of the ESXi host's SSH keys, as `SHA256:...`.
+    #[serde(deserialize_with = "crate::text::trimmed")]
     pub fingerprint: Option<String>,
     /// The password for SSH. It is not stored.
+    #[serde(deserialize_with = "crate::text::trimmed")]
     pub password: Option<String>,
     /// The text of a private key for SSH, without a passphrase. It is not stored.
+    #[serde(deserialize_with = "crate::text::trimmed")]
     pub ssh_key: Option<String>,
     /// The folder at which each datastore is mounted, by the UUID or name that follows `/vmfs/volumes/` in the paths of
     /// disks. A folder is absolute, or relative to the source. Defaults to a folder with that UUID or name.

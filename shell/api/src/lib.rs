@@ -60,6 +60,7 @@ pub mod start_order;
 pub mod stats;
 pub mod summary;
 pub mod tasks;
+mod text;
 pub mod token;
 pub mod trust;
 pub mod update;

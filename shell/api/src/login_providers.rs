@@ -48,9 +48,10 @@ pub struct AddLoginProvider {
     /// The cluster's client ID at the provider.
     pub client_id: String,
     /// The client's secret. The API never returns it.
+    #[serde(deserialize_with = "crate::text::trimmed")]
     pub client_secret: String,
     /// Certificates in PEM of a private authority. If omitted, each host uses its system's authorities.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::text::pem")]
     pub ca: Option<String>,
     /// Claim that lists a person's groups. Dots lead into nested objects. Defaults to `$groups_claim`.
     #[serde(default)]
@@ -70,8 +71,10 @@ pub struct SetLoginProvider {
     /// The cluster's client ID at the provider.
     pub client_id: Option<String>,
     /// The client's secret.
+    #[serde(deserialize_with = "crate::text::trimmed")]
     pub client_secret: Option<String>,
     /// Certificates in PEM of a private authority. An empty text returns to the system's authorities.
+    #[serde(deserialize_with = "crate::text::pem")]
     pub ca: Option<String>,
     /// Claim that lists a person's groups.
     pub groups_claim: Option<String>,

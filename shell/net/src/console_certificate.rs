@@ -120,7 +120,7 @@ fn read_chain(pem: &str) -> Result<Vec<CertificateDer<'static>>, CertificateErro
     if pem.len() > MAX_PEM_BYTES {
         return Err(CertificateError::ChainTooLong);
     }
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(without_mark(pem)).collect();
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     chain.ok().filter(|chain| !chain.is_empty()).ok_or(CertificateError::BadChain)
 }
 
@@ -129,13 +129,8 @@ fn read_key(pem: &str) -> Result<Vec<u8>, CertificateError> {
     if pem.contains("BEGIN ENCRYPTED PRIVATE KEY") || pem.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(CertificateError::EncryptedKey);
     }
-    let key = PrivateKeyDer::from_pem_slice(without_mark(pem)).ok().filter(|_| pem.len() <= MAX_PEM_BYTES);
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok().filter(|_| pem.len() <= MAX_PEM_BYTES);
     Ok(key.ok_or(CertificateError::BadKey)?.secret_der().to_vec())
-}
-
-/// Removes the byte order mark that Windows programs write.
-fn without_mark(pem: &str) -> &[u8] {
-    pem.trim_start_matches('\u{feff}').as_bytes()
 }
 
 fn signer(key: &[u8]) -> Result<Arc<dyn SigningKey>, CertificateError> {

@@ -153,12 +153,13 @@ async fn identify(State(access): State<Access>, mut request: Request, next: Next
         }
         Access::Token(accepted) => {
             let key = accepted.session_key();
-            let given = request.headers().get(header::AUTHORIZATION).and_then(|v| v.to_str().ok());
+            let given =
+                request.headers().get(header::AUTHORIZATION).and_then(|v| str::from_utf8(v.as_bytes()).ok());
             let caller = match (given, session::cookie(request.headers())) {
                 (None, Some(cookie)) => session::authenticate_cookie(&accepted, cookie, &request, from),
                 _ => session::authenticate_token(
                     &accepted,
-                    given.and_then(|v| v.strip_prefix("Bearer ")).unwrap_or_default(),
+                    holdfast_text::trim(given.and_then(|v| v.strip_prefix("Bearer ")).unwrap_or_default()),
                 ),
             };
             lifetime = caller.as_ref().ok().map(|caller| Lifetime::new(&accepted, caller, key));

@@ -22,6 +22,7 @@ static REQUEST_HASHERS: Semaphore = Semaphore::const_new(1);
 
 /// Returns the hash of a new password, unless it is weak. `names` are words that an attacker would try first.
 pub(crate) async fn accept(password: String, names: [&str; 2]) -> Result<PasswordHash, ApiError> {
+    let password = holdfast_text::trim(&password).to_owned();
     let names = names.map(str::to_owned);
     in_turn(&HASHERS, move || match weakness(&password, &[&names[0], &names[1], "holdfast"]) {
         Some(weakness) => Err(ApiError::new(ErrorKind::Invalid, weakness)
@@ -34,13 +35,20 @@ pub(crate) async fn accept(password: String, names: [&str; 2]) -> Result<Passwor
 }
 
 /// Returns true if the password has this hash. It does the same work without a hash, which hides unknown names.
+///
+/// Version 0.2 hashed a password with its byte order mark and the white space around it, so that form counts too.
 pub(crate) async fn verify(password: String, stored: Option<PasswordHash>) -> Result<bool, ApiError> {
-    in_turn(&VERIFIERS, move || match stored.as_ref().and_then(|it| argon2::PasswordHash::new(&it.0).ok()) {
-        Some(stored) => Argon2::default().verify_password(password.as_bytes(), &stored).is_ok(),
-        None => {
-            drop(std::hint::black_box(hash(&password)));
-            false
-        }
+    in_turn(&VERIFIERS, move || {
+        let stored = stored.as_ref().and_then(|it| argon2::PasswordHash::new(&it.0).ok());
+        let fits = |password: &str| match &stored {
+            Some(stored) => Argon2::default().verify_password(password.as_bytes(), stored).is_ok(),
+            None => {
+                drop(std::hint::black_box(hash(password)));
+                false
+            }
+        };
+        let visible = holdfast_text::trim(&password);
+        fits(visible) || (visible != password && fits(&password))
     })
     .await
 }
@@ -110,5 +118,18 @@ mod tests {
         assert!(verify(good.into(), Some(hash.clone())).await.unwrap());
         assert!(!verify("other".into(), Some(hash)).await.unwrap());
         assert!(!verify(String::new(), None).await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_new_password_is_trimmed_and_one_of_version_0_2_still_fits() {
+        let visible = "lantern mosaic walrus thimble";
+        let saved = format!("\u{feff}{visible} ");
+
+        let new = accept(saved.clone(), ["ada", "lab"]).await.unwrap();
+        assert!(verify(visible.into(), Some(new.clone())).await.unwrap());
+        assert!(verify(saved.clone(), Some(new)).await.unwrap());
+
+        let old = hash(&saved).unwrap();
+        assert!(verify(saved, Some(old)).await.unwrap());
     }
 }

@@ -553,8 +553,9 @@ fn take_dry_run(text: &str) -> Result<(String, bool), ApiError> {
 
 /// Parses a body as JSON, regardless of its content type. An empty body counts as `{}`.
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
-    let body = if body.is_empty() { b"{}" } else { body };
-    let mut reader = serde_json::Deserializer::from_slice(body);
+    let body = holdfast_text::decode(body)
+        .map_err(|why| invalid(format!("invalid request body: {why}")).hint("send JSON in UTF-8"))?;
+    let mut reader = serde_json::Deserializer::from_str(if body.is_empty() { "{}" } else { &body });
     serde_path_to_error::deserialize(&mut reader).map_err(|e| {
         let wrong = ApiError::new(ErrorKind::Invalid, format!("invalid request body: {}", e.inner()));
         match e.path().to_string() {

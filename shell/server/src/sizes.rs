@@ -11,8 +11,8 @@ use serde_json::Value;
 const MAX_FIELDS_BYTES: usize = 16 << 10;
 /// Maximum size of a field in `DOCUMENTS`.
 const MAX_DOCUMENT_BYTES: usize = 128 << 10;
-/// The fields that hold whole files: a guest's first-boot data, certificates and a key.
-const DOCUMENTS: [&str; 5] = ["cloud_init", "user_data", "chain", "key", "ca"];
+/// The fields that hold whole files: a guest's first-boot data, certificates, keys and a libvirt domain.
+const DOCUMENTS: [&str; 7] = ["cloud_init", "user_data", "chain", "key", "ca", "ssh_key", "xml"];
 
 pub(crate) fn check(path: &str, mut body: Value) -> Result<(), ApiError> {
     limit("the path", path.len(), MAX_TEXT_BYTES)?;

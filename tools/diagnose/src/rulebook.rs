@@ -54,7 +54,9 @@ fn read_folder(folder: &Path) -> Result<OwnFile, RuleError> {
     }
     let mut all = OwnFile::default();
     for path in paths {
-        let text = std::fs::read_to_string(&path).map_err(|error| unreadable(&path, error))?;
+        let bytes = std::fs::read(&path).map_err(|error| unreadable(&path, error))?;
+        let not_text = |why| std::io::Error::other(format!("{why}; {}", holdfast_text::NotText::ADVICE));
+        let text = holdfast_text::decode(&bytes).map_err(|why| unreadable(&path, not_text(why)))?;
         let file: OwnFile = parse(&path.display().to_string(), &text)?;
         all.rule.extend(file.rule);
         all.edge.extend(file.edge);

@@ -4,7 +4,7 @@ use super::consent::Consent;
 use super::{TargetOption, attempt_text, count_text, report};
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::value::read_secret;
+use crate::value::{read_existing_password, read_secret};
 use crate::{output, value};
 use clap::{Args, Subcommand};
 use holdfast_api::backups::{
@@ -205,7 +205,7 @@ impl Set {
     fn run(self, context: &Context) -> Result<(), Failure> {
         let request = ChangeBackupTarget {
             location: self.location,
-            password: read_secret(self.password_file.as_deref())?,
+            password: read_existing_password(self.password_file.as_deref())?,
             append_only: self.append_only,
             bytes_per_second: self.connection.bandwidth,
             check_bytes: self.connection.check_limit,
@@ -241,7 +241,8 @@ impl Prune {
 
 impl Add {
     fn run(self, context: &Context) -> Result<(), Failure> {
-        let password = read_secret(self.password_file.as_deref())?;
+        let read = if self.create { read_secret } else { read_existing_password };
+        let password = read(self.password_file.as_deref())?;
         let request = AddBackupTarget {
             name: self.name.unwrap_or_default(),
             location: self.location,

@@ -15,14 +15,12 @@ use holdfast_api::vms::{DiskBus, InterfaceModel};
 use holdfast_api::{ApiError, Client, ErrorKind};
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::signal::ctrl_c;
 use tokio::time::{Instant, sleep};
 
-/// Limit for reading a definition, which may be a disk that was named by mistake.
-const MAX_XML_BYTES: u64 = 4 << 20;
 /// Number of times that an import is repeated after the loss of its daemon. The import itself may be the cause.
 const MAX_RESTARTS: usize = 3;
 /// Time for the daemon to return, which covers a reboot of its host.
@@ -113,12 +111,12 @@ fn datastore(text: &str) -> Result<Replacement, String> {
 }
 
 /// Reads a libvirt definition here, because the daemon sees neither this command's pipes nor another computer's files.
-fn local_xml(path: &Path) -> io::Result<Option<String>> {
+fn local_xml(path: &Path) -> Result<Option<String>, Failure> {
     let is_stream = ["/dev/stdin", "/dev/fd", "/proc/self/fd"].iter().any(|start| path.starts_with(start));
     if !(is_stream || path.is_file() && path.extension().is_some_and(|it| it == "xml")) {
         return Ok(None);
     }
-    io::read_to_string(std::fs::File::open(path)?.take(MAX_XML_BYTES)).map(Some)
+    Ok(Some(holdfast_text::xml::declare_utf8(value::read_text(path)?)))
 }
 
 impl Import {
@@ -135,9 +133,8 @@ impl Import {
             password = terminal::ask_secret("Password for the ESXi host")?;
         }
 
-        let path = PathBuf::from(&self.source);
         Ok(ImportVms {
-            xml: local_xml(&path).map_err(|source| Failure::File { path, source })?,
+            xml: local_xml(Path::new(&self.source))?,
             source: value::absolute_source(self.source)?,
             upload: None,
             fingerprint: self.fingerprint,

@@ -54,8 +54,11 @@ impl Descriptor {
     /// which name the files with the disk's data. Some disks that cannot be imported still parse, with the reason in
     /// `refusal`.
     pub fn parse(bytes: &[u8]) -> Result<Self, DiskError> {
-        let bytes = bytes.split(|byte| *byte == 0).next().unwrap_or_default();
-        let text = crate::text::decode(bytes).map_err(|_| DiskError::Damaged("encoding"))?;
+        let head = bytes.split(|byte| *byte == 0).next().unwrap_or_default();
+        let encoding = crate::text::declared_encoding(head).map_err(|_| DiskError::Damaged("encoding"))?;
+        // Invalid bytes are no error. The padding may have any, and nobody can save the descriptor inside a disk again.
+        let (padded, _, _) = encoding.decode(bytes);
+        let text = padded.split('\0').next().unwrap_or_default();
         let lower = text.to_ascii_lowercase();
         if lower.contains("encryption.keysafe") || lower.contains("encryption.data") {
             return Err(DiskError::Encrypted);

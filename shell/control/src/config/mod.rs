@@ -31,6 +31,12 @@ pub const BUSY_POLL: Duration = Duration::from_micros(100);
 /// Maximum length of a host, cluster, pool or volume name.
 pub const MAX_NAME: usize = 63;
 
+/// Reads a file that an operator may have saved.
+fn read_text(path: &Path) -> io::Result<String> {
+    let not_text = |why| io::Error::other(format!("{why}; {}", holdfast_text::NotText::ADVICE));
+    holdfast_text::decode(&fs::read(path)?).map(String::from).map_err(not_text)
+}
+
 /// A host's data directory, with accessors for the files in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataDir(PathBuf);
@@ -120,7 +126,7 @@ impl DataDir {
     /// Reads and checks the operator's configuration.
     pub fn load_config(&self) -> Result<Config, ConfigError> {
         let path = self.config_file();
-        let text = match fs::read_to_string(&path) {
+        let text = match read_text(&path) {
             Ok(text) => text,
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
                 self.check_mounted()?;
@@ -147,7 +153,7 @@ impl DataDir {
 
     pub fn load_admin_token(&self) -> Result<AdminToken, ConfigError> {
         let path = self.admin_token_file();
-        let text = fs::read_to_string(&path);
+        let text = read_text(&path);
         let text = text.map_err(|source| ConfigError::Io { path: path.clone(), source })?;
         text.parse().map_err(|_| ConfigError::AdminToken { path })
     }

@@ -210,7 +210,9 @@ pub async fn published_checksum(list: &str, source: &str, may_be_local: bool) ->
     let path =
         if holdfast_api::images::is_url(source) { source.split(['?', '#']).next() } else { Some(source) };
     let file = path.and_then(|path| path.rsplit('/').next()).unwrap_or_default();
-    find_checksum(&String::from_utf8_lossy(&text), file)
+    let text = holdfast_text::decode(&text)
+        .map_err(|why| ApiError::new(ErrorKind::Refused, format!("{list} is no list of checksums: {why}")))?;
+    find_checksum(&text, file)
         .ok_or_else(|| ApiError::new(ErrorKind::Refused, format!("{list} has no checksum for {file}")))
 }
 

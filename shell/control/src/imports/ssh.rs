@@ -157,6 +157,15 @@ impl Login {
             let what = format!("the login to {} needs either `password` or `ssh_key`", address.host);
             return Err(invalid(what).field("password"));
         };
+        if request
+            .ssh_key
+            .as_ref()
+            .is_some_and(|key| key.starts_with(holdfast_text::ssh_keys::PUTTY_PRIVATE_KEY))
+        {
+            return Err(invalid("OpenSSH cannot use a key in PuTTY's format (.ppk)")
+                .hint("choose \"Export OpenSSH key\" in PuTTYgen, or run `puttygen FILE -O private-openssh -o NEW`")
+                .field("ssh_key"));
+        }
         let secret = private_file(&secret.replace("\r\n", "\n"))?;
         let script =
             format!("#!/bin/sh\nprintf '{PASSWORD_MARK}' >&2\nexec cat {}", descriptor_path(&secret));
