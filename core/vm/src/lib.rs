@@ -53,7 +53,7 @@ pub use migration::{
 pub use qmp::{CommandId, MAX_LINE_BYTES, Qmp, QmpOutput, QmpProtocolError, QmpRefusal, Version};
 pub use secure_boot::{SecureBootError, set_secure_boot};
 pub use seed::{Seed, SeedAddress, SeedError, SeedInterface, SeedUser};
-pub use user_data::{UserDataError, UserDataKind, check_user_data};
+pub use user_data::{UserDataError, UserDataKind, check_user_data, readable_user_data};
 
 #[cfg(test)]
 mod tests;

@@ -77,10 +77,17 @@ impl SeedAddress {
     pub fn conflict(&self) -> Option<&'static str> {
         match *self {
             Self::Static { address, gateway, .. } if gateway == Some(address) => Some("that of the gateway"),
-            // A network with one or two addresses has no broadcast address (RFC 3021).
-            Self::Static { address: IpAddr::V4(address), prefix: prefix @ ..=30, .. } => {
-                let host_bits = address.to_bits().trailing_ones();
-                (host_bits >= 32 - u32::from(prefix)).then_some("the broadcast address of its network")
+            Self::Static { address, prefix, .. } => reserved_use(address, prefix),
+            Self::Dhcp => None,
+        }
+    }
+
+    /// Says why no router can have the gateway's address, if so.
+    pub fn gateway_conflict(&self) -> Option<&'static str> {
+        match *self {
+            // Routers answer to the first address of an IPv6 network (RFC 4291, 2.6.1).
+            Self::Static { address: IpAddr::V4(_), prefix, gateway: Some(gateway) } => {
+                reserved_use(gateway, prefix)
             }
             _ => None,
         }
@@ -324,7 +331,7 @@ fn is_hash(hash: &str) -> bool {
 }
 
 /// Returns true if `key` has the form `TYPE KEY COMMENT`, with no line breaks and no characters that YAML
-/// forbids.
+/// forbids. Only requests are checked in full, because existing seeds may have a cut key beside good ones.
 fn is_public_key(key: &str) -> bool {
     let is_of_a_line =
         |c: char| c == ' ' || !(c.is_control() || c.is_whitespace() || matches!(c, '\u{fffe}' | '\u{ffff}'));
@@ -338,6 +345,24 @@ fn is_public_key(key: &str) -> bool {
     ["ssh-", "ecdsa-", "sk-"].iter().any(|start| kind.starts_with(start))
         && words.next().is_some_and(is_key)
         && key.chars().all(is_of_a_line)
+}
+
+/// Says what an address is for, if no interface can have it.
+fn reserved_use(address: IpAddr, prefix: u8) -> Option<&'static str> {
+    if address.is_unspecified() || address.is_loopback() || address.is_multicast() {
+        return Some("reserved, and not for an interface");
+    }
+
+    // A network with one or two addresses reserves none (RFC 3021, RFC 6164).
+    let host_bits = u32::from(bits(&address).checked_sub(prefix).filter(|bits| *bits > 1)?);
+    let zeros = match address {
+        IpAddr::V4(address) if address.to_bits().trailing_ones() >= host_bits => {
+            return Some("the broadcast address of its network");
+        }
+        IpAddr::V4(address) => address.to_bits().trailing_zeros(),
+        IpAddr::V6(address) => address.to_bits().trailing_zeros(),
+    };
+    (zeros >= host_bits).then_some("that of the network itself")
 }
 
 /// Returns the length of `address` in bits.

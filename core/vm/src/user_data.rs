@@ -4,6 +4,7 @@
 //! specifications of Ignition and Talos; Microsoft's "Unattended Windows Setup Reference".
 
 use alloc::string::{String, ToString};
+use holdfast_text::MARK;
 use saphyr_parser::{Event, Parser};
 
 const CLOUD_CONFIG: &str = "#cloud-config";
@@ -52,6 +53,19 @@ pub enum UserDataError {
     NotJson { line: usize },
 }
 
+/// Removes a byte order mark and white space from the start of user-data, if the guest would stumble over them.
+///
+/// Everything else stays, because clients compare user-data by its digest. cloud-init converts the line ends of a script
+/// itself, and YAML allows both kinds.
+pub fn readable_user_data(text: &str) -> &str {
+    let visible = text.trim_start_matches(MARK).trim_start();
+    let is_marked_xml = text.strip_prefix(MARK).is_some_and(|rest| rest.starts_with('<'))
+        && check_user_data(text) == Ok(UserDataKind::AnswerFile);
+    let needs_clean_start =
+        text.starts_with(MARK) || visible.starts_with("#!") || visible.starts_with("<?xml");
+    if needs_clean_start && !is_marked_xml { visible } else { text }
+}
+
 /// Recognises the kind of user-data, and checks the syntax of YAML and JSON. Does not check their keys.
 pub fn check_user_data(text: &str) -> Result<UserDataKind, UserDataError> {
     let lower = text.trim_start().to_ascii_lowercase();
@@ -67,8 +81,8 @@ pub fn check_user_data(text: &str) -> Result<UserDataKind, UserDataError> {
         return Ok(UserDataKind::CloudInit);
     }
 
-    // Windows editors begin a file with a byte order mark.
-    if lower.trim_start_matches('\u{feff}').starts_with('<') && lower.contains(ANSWER_FILE_NAMESPACE) {
+    // XML may begin with a byte order mark.
+    if lower.trim_start_matches(MARK).starts_with('<') && lower.contains(ANSWER_FILE_NAMESPACE) {
         return Ok(UserDataKind::AnswerFile);
     }
     if lower.starts_with('{') {
@@ -126,6 +140,22 @@ mod tests {
         assert_eq!(check_user_data("#cloud-config\n- ada\n"), Err(UserDataError::NotMapping));
         let broken = check_user_data("#cloud-config\nusers:\n\t- name: ada\n  keys: [unclosed\n");
         assert!(matches!(broken, Err(UserDataError::NotYaml { line: 3, .. })), "{broken:?}");
+    }
+
+    #[test]
+    fn only_a_start_that_the_guest_cannot_read_is_removed() {
+        let answers = "\u{feff}<unattend xmlns=\"urn:schemas-microsoft-com:unattend\"/>";
+        for (text, readable) in [
+            ("\u{feff}#cloud-config\r\na: b\r\n", "#cloud-config\r\na: b\r\n"),
+            ("\u{feff}{}", "{}"),
+            ("\u{feff}<powershell>", "<powershell>"),
+            ("\r\n #!/bin/sh\r\n", "#!/bin/sh\r\n"),
+            ("\n<?xml", "<?xml"),
+            ("\n#cloud-config\n", "\n#cloud-config\n"),
+            (answers, answers),
+        ] {
+            assert_eq!(readable_user_data(text), readable);
+        }
     }
 
     #[test]

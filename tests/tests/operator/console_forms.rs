@@ -66,7 +66,9 @@ fn holdfast_accepts_every_command_that_a_form_can_show() {
             let name = file["file"].as_str().expect("a name");
             let content = match name {
                 "user-data.txt" => "#cloud-config\n",
-                "ssh-keys.txt" => "ssh-ed25519 AAAA ada\n",
+                "ssh-keys.txt" => {
+                    "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f ada\n"
+                }
                 _ => "walrus-pencil-orbit\n",
             };
             std::fs::write(folder.join(name), content).expect("the folder can be written");

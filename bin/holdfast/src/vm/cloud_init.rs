@@ -7,7 +7,8 @@ use crate::{output, value};
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_api::cloud_init::{CLOUD_INIT, SET_CLOUD_INIT, USER_DATA, UserDataKind, VmCloudInit};
 use holdfast_api::vms::CloudInit;
-use std::path::PathBuf;
+use holdfast_text::{ssh_keys, xml};
+use std::path::{Path, PathBuf};
 
 /// Options for a guest's first boot.
 #[derive(Args)]
@@ -35,29 +36,40 @@ pub struct CloudInitOptions {
 impl CloudInitOptions {
     /// Builds the configuration of one VM. Returns `None` if no option was given.
     pub(super) fn read(&self, vm: &Member) -> Result<Option<CloudInit>, Failure> {
-        let read = |pattern: &PathBuf| {
-            let path = pattern.to_str().map_or_else(|| pattern.clone(), |text| vm.fill(text).into());
-            std::fs::read_to_string(&path).map_err(|source| Failure::File { path, source })
-        };
+        let path =
+            |pattern: &PathBuf| pattern.to_str().map_or_else(|| pattern.clone(), |text| vm.fill(text).into());
 
         let mut ssh_keys = Vec::new();
         for file in &self.ssh_key {
-            let text = read(file)?;
-            let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-            ssh_keys.extend(lines.map(str::to_owned));
+            ssh_keys.extend(read_ssh_keys(&path(file))?);
         }
 
         let given = CloudInit {
             user: self.user.clone(),
             ssh_keys,
             password_hash: None,
-            user_data: self.user_data.as_ref().map(read).transpose()?,
+            user_data: self.user_data.as_ref().map(|file| read_user_data(&path(file))).transpose()?,
             ip: self.ip.as_ref().map(|first| vm.address(first, self.gateway.as_deref())).transpose()?,
             gateway: self.gateway.clone(),
             name_servers: self.name_servers.clone(),
         };
         Ok((given != CloudInit::default()).then_some(given))
     }
+}
+
+/// Parses the keys here, so that a private key never leaves this computer.
+fn read_ssh_keys(path: &Path) -> Result<Vec<String>, Failure> {
+    let keys = ssh_keys::parse(&value::read_text(path)?)
+        .map_err(|why| value::unusable_file(path, why, why.advice()))?;
+    if keys.is_empty() {
+        return Err(value::unusable_file(path, "it has no key", "give the file that ends in .pub"));
+    }
+    Ok(keys.into_iter().map(|key| key.line).collect())
+}
+
+fn read_user_data(path: &Path) -> Result<String, Failure> {
+    value::read_text_or_advise(path, "save it as UTF-8, and unpack it if it is compressed")
+        .map(xml::declare_utf8)
 }
 
 /// Show or replace the data that a guest applies at its first boot

@@ -117,6 +117,23 @@ fn a_guest_cannot_have_the_address_of_its_gateway_or_the_broadcast_address() {
     }
 }
 
+#[test]
+fn a_guest_cannot_have_the_address_of_its_network_or_a_reserved_one() {
+    for (address, prefix, conflicts) in [
+        ("192.0.2.0", 24, true),
+        ("192.0.3.0", 23, false),
+        ("192.0.2.0", 31, false),
+        ("192.0.2.0", 32, false),
+        ("0.0.0.0", 32, true),
+        ("224.0.0.5", 24, true),
+        ("2001:db8::", 64, true),
+        ("2001:db8::", 127, false),
+    ] {
+        let address = SeedAddress::Static { address: address.parse().unwrap(), prefix, gateway: None };
+        assert_eq!(address.conflict().is_some(), conflicts, "{address:?}");
+    }
+}
+
 const IGNITION: &str = r#"{"ignition": {"version": "3.4.0"}}"#;
 const TALOS: &str = "version: v1alpha1\nmachine:\n  type: worker\n";
 

@@ -14,8 +14,9 @@ use holdfast_director::new_vm::FirstBoot;
 use holdfast_director::vm_requests::{SeedChange, SeedRenewal, change_seed};
 use holdfast_events::VmEvent;
 use holdfast_net::pin::sha256;
+use holdfast_text::{ssh_keys, xml};
 use holdfast_types::VolumeId;
-use holdfast_vm::{Seed, SeedAddress, SeedUser, check_user_data};
+use holdfast_vm::{Seed, SeedAddress, SeedUser, check_user_data, readable_user_data};
 use std::net::IpAddr;
 
 /// The prefix of the fields in a request that creates a VM.
@@ -160,13 +161,15 @@ pub(super) fn first_boot(
     network: Option<&str>,
     prefix: &str,
 ) -> Result<FirstBoot, ApiError> {
+    let given = read_texts(given, prefix)?;
     check_cloud_init(&given, prefix)?;
     let CloudInit { user, ssh_keys, password_hash, user_data, ip, gateway, name_servers } = given;
     let invalid = |what: String, field: &str, hint: &str| {
         ApiError::new(ErrorKind::Invalid, what).field(format!("{prefix}{field}")).hint(hint)
     };
     let parse = |text: &str, field: &str| {
-        text.parse::<IpAddr>()
+        text.trim()
+            .parse::<IpAddr>()
             .map_err(|_| invalid(format!("{text:?} is not an IP address"), field, "use the form 192.0.2.1"))
     };
 
@@ -183,7 +186,8 @@ pub(super) fn first_boot(
             ));
         }
         (Some(text), gateway) => {
-            let parts = text.split_once('/').and_then(|(address, bits)| Some((address, bits.parse().ok()?)));
+            let parts =
+                text.trim().split_once('/').and_then(|(address, bits)| Some((address, bits.parse().ok()?)));
             let (address, prefix) = parts.ok_or_else(|| {
                 invalid(
                     format!("the address {text:?} has no valid prefix length"),
@@ -199,6 +203,13 @@ pub(super) fn first_boot(
                     "choose another address",
                 ));
             }
+            if let Some(conflict) = address.gateway_conflict() {
+                return Err(invalid(
+                    format!("the gateway is {conflict}"),
+                    "gateway",
+                    "give the router's address",
+                ));
+            }
             address
         }
     };
@@ -211,6 +222,32 @@ pub(super) fn first_boot(
         address,
         name_servers,
         is_copy: false,
+    })
+}
+
+/// Gives the fields that come from a person's files the form that a guest can use.
+fn read_texts(given: CloudInit, prefix: &str) -> Result<CloudInit, ApiError> {
+    let invalid =
+        |what: String, field: &str| ApiError::new(ErrorKind::Invalid, what).field(format!("{prefix}{field}"));
+
+    // A client may send the lines of PuTTY's form as separate entries.
+    let keys = ssh_keys::parse(&given.ssh_keys.join("\n"))
+        .map_err(|why| invalid(why.to_string(), "ssh_keys").hint(why.advice()))?;
+
+    // Clients compare user-data by its digest, so the declaration is not corrected here.
+    if let Some(text) = &given.user_data
+        && let Some(label) = xml::false_encoding(text)
+    {
+        let what =
+            format!("the user-data declares the encoding {}, but the guest gets it in UTF-8", &text[label]);
+        return Err(invalid(what, "user_data").hint("write encoding=\"utf-8\" in its first line"));
+    }
+
+    Ok(CloudInit {
+        ssh_keys: keys.into_iter().map(|key| key.line).collect(),
+        password_hash: given.password_hash.as_deref().map(|hash| holdfast_text::trim(hash).into()),
+        user_data: given.user_data.as_deref().map(|text| readable_user_data(text).into()),
+        ..given
     })
 }
 

@@ -107,7 +107,9 @@ fn sample(name: &str) -> Option<Value> {
         "public_key" => json!(format!("04{}", "1".repeat(128))),
         "address" => json!("192.0.2.2"),
         "mac" => json!("52:54:00:00:00:01"),
-        "ssh_keys" => json!("ssh-ed25519 AAAA a@b"),
+        "ssh_keys" => {
+            json!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f a@b")
+        }
         "password_hash" => json!("$6$salt$hash"),
 
         "sort" => json!("-name"),

@@ -9,7 +9,7 @@ use crate::socket::{self, ApprovalProgress};
 use crate::state::State;
 use crate::{output, proc};
 use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use holdfast_alarm::{
     Approval, ApprovedCommand, GuardSummary, Login, MAX_APPROVAL_TEXT_BYTES, MAX_APPROVALS,
 };
@@ -81,12 +81,15 @@ fn fingerprint(given: &str) -> Option<String> {
     if let Some(hash) = given.strip_prefix("SHA256:") {
         return (STANDARD_NO_PAD.decode(hash).ok()?.len() == Sha256::output_size()).then(|| given.into());
     }
-    let text = std::io::read_to_string(std::fs::File::open(given).ok()?.take(MAX_KEY_FILE_BYTES)).ok()?;
-    let [line] = Vec::from_iter(text.trim().lines())[..] else { return None };
-    let (kind, rest) = line.split_once(' ')?;
+
+    let mut bytes = Vec::new();
+    std::fs::File::open(given).ok()?.take(MAX_KEY_FILE_BYTES).read_to_end(&mut bytes).ok()?;
+    let [key] = &holdfast_text::ssh_keys::parse(&holdfast_text::decode(&bytes).ok()?).ok()?[..] else {
+        return None;
+    };
     // sshd logs the fingerprint of the key within a certificate.
-    let key = rest.split(' ').next().filter(|key| key.starts_with("AAAA") && !kind.contains("-cert-"))?;
-    Some(format!("SHA256:{}", STANDARD_NO_PAD.encode(Sha256::digest(STANDARD.decode(key).ok()?))))
+    let is_certificate = key.line.split(' ').next()?.contains("-cert-");
+    (!is_certificate).then(|| format!("SHA256:{}", STANDARD_NO_PAD.encode(Sha256::digest(&key.bytes))))
 }
 
 fn new_approval(options: &Options<'_>, caller: &Author) -> Result<Approval, Error> {
