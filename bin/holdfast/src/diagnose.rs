@@ -24,12 +24,8 @@ pub fn for_cluster(command: Command) -> Command {
         .mut_arg("token_file", |file| file.value_parser(value_parser!(PathBuf)))
         .mut_arg("connect", |address| address.value_parser(Remote::parse))
         .mut_arg("at", |at| at.value_parser(value::time))
-        .mut_arg("since", |since| since.value_parser(time_or_day))
-        .mut_arg("until", |until| until.value_parser(time_or_day))
-}
-
-fn time_or_day(text: &str) -> Result<u64, String> {
-    value::time(text).or_else(|_| value::time(&format!("{text}T00:00")))
+        .mut_arg("since", |since| since.value_parser(value::time))
+        .mut_arg("until", |until| until.value_parser(value::time))
 }
 
 /// Returns the analyser's exit code. `arguments` were parsed as [`for_cluster`] says.

@@ -56,7 +56,7 @@ receives the request. A URL can point to an ISO, raw or qcow2 image.")]
         /// Kind of the image; an ISO never becomes a hard disk [default: detected from the content]
         #[arg(long)]
         kind: Option<Kind>,
-        /// Expected checksum: sha256: or sha512: followed by hexadecimal digits
+        /// Expected SHA-256 or SHA-512 in hexadecimal digits, which may follow sha256: or sha512:
         #[arg(long, requires = "source")]
         checksum: Option<String>,
         /// URL of a checksum file, such as SHA256SUMS, to verify SOURCE against

@@ -86,17 +86,19 @@ pub fn separate(
 }
 
 /// Parses a UTC time into milliseconds since 1970. Accepts `2026-12-20T03:12:07Z`, `2026-12-20 03:12` or
-/// `03:12`. A time without a date means its most recent occurrence.
+/// `03:12`. A time without a date means its most recent occurrence, and a date without a time means its start.
 pub fn time(text: &str) -> Result<u64, String> {
     time_before(text, OffsetDateTime::now_utc())
 }
 
 fn time_before(text: &str, now: OffsetDateTime) -> Result<u64, String> {
-    let (date, clock) = text.split_once(['T', ' ']).unwrap_or(("", text));
+    let alone = if text.contains(':') { ("", text) } else { (text, "00:00") };
+    let (date, clock) = text.split_once(['T', ' ']).unwrap_or(alone);
     let clock = clock.trim_end_matches('Z');
     let seconds = if clock.matches(':').count() == 1 { ":00" } else { "" };
     let parse = |date: &str| OffsetDateTime::parse(&format!("{date}T{clock}{seconds}Z"), &Rfc3339).ok();
     let found = match date {
+        "" if text.is_empty() => None,
         "" => [now.date().previous_day(), Some(now.date())]
             .into_iter()
             .filter_map(|day| parse(&day?.to_string()))
@@ -104,7 +106,9 @@ fn time_before(text: &str, now: OffsetDateTime) -> Result<u64, String> {
         date => parse(date).or(OffsetDateTime::parse(text, &Rfc3339).ok()),
     };
     let ms = found.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok());
-    ms.ok_or_else(|| "use a time like 03:12, '2026-12-20 03:12' or 2026-12-20T03:12:07Z, in UTC".to_owned())
+    ms.ok_or_else(|| {
+        "use a time like 03:12, 2026-12-20, '2026-12-20 03:12' or 2026-12-20T03:12:07Z, in UTC".to_owned()
+    })
 }
 
 /// Parses an age such as `2h`, or a time in the format of [`time`], into milliseconds since 1970.
@@ -225,10 +229,11 @@ mod tests {
             ("03:12", midnight + (3 * 60 + 12) * 60_000 - 86_400_000),
             ("2026-01-02 00:00:01", midnight + 1000),
             ("2026-01-02T00:00Z", midnight),
+            ("2026-01-02", midnight),
         ] {
             assert_eq!(time_before(text, now), Ok(ms), "{text}");
         }
-        for text in ["", "3", "25:00", "2026-01-02", "1960-01-01 00:00", "yesterday 03:12"] {
+        for text in ["", "3", "25:00", "2026-02-30", "01/02/2026", "1960-01-01 00:00", "yesterday 03:12"] {
             assert!(time_before(text, now).is_err(), "{text}");
         }
     }

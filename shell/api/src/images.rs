@@ -113,7 +113,7 @@ pub struct AddImage {
     /// The kind of the image. If omitted, it is detected from the content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<ImageKind>,
-    /// Expected checksum of the source: `sha256:` or `sha512:` followed by hexadecimal digits.
+    /// Expected SHA-256 or SHA-512 of the source in hexadecimal digits, which may follow `sha256:` or `sha512:`.
     #[serde(default)]
     pub checksum: Option<String>,
     /// URL of a checksum file in `sha256sum` format. The image is verified against its entry in this file.

@@ -40,6 +40,8 @@ fn code(error: &CommandError) -> String {
 fn field(error: &CommandError) -> Option<&'static str> {
     use CommandError as E;
     Some(match error {
+        // Requests have these names in various fields, but never in `name`.
+        E::BadName { what, .. } if what == "tag" || what == "failure domain" => return None,
         E::BadName { .. } | E::NameTaken { .. } => "name",
         E::BadSize { .. } | E::PoolTooSmall { .. } | E::DomainTooSmall { .. } | E::CannotShrink { .. } => {
             "size"

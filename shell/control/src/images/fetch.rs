@@ -221,22 +221,23 @@ fn find_checksum(list: &str, file: &str) -> Option<String> {
         let (sum, name) = line.split_once(char::is_whitespace)?;
         (name.trim_start().trim_start_matches('*') == file).then_some(sum)
     })?;
-    normalise_checksum(match line.len() {
-        64 => format!("sha256:{line}"),
-        _ => format!("sha512:{line}"),
-    })
+    normalise_checksum(line)
 }
 
-/// Validates a `sha256:` or `sha512:` checksum and converts it to lower case.
-pub fn normalise_checksum(text: String) -> Option<String> {
-    let (kind, digits) = text.split_once(':')?;
-    let len = match kind {
-        "sha256" => 64,
-        "sha512" => 128,
+/// Returns a checksum in the form `sha256:DIGITS` or `sha512:DIGITS`, in lower case. Its length tells the algorithm, so
+/// the text need not name it.
+pub fn normalise_checksum(text: &str) -> Option<String> {
+    let text = holdfast_text::trim(text).to_ascii_lowercase();
+    let (named, digits) =
+        text.split_once(':').map_or((None, &*text), |(named, digits)| (Some(named), digits.trim()));
+    let algorithm = match digits.len() {
+        64 => "sha256",
+        128 => "sha512",
         _ => return None,
     };
-    let is_one = digits.len() == len && digits.bytes().all(|b| b.is_ascii_hexdigit());
-    is_one.then(|| text.to_ascii_lowercase())
+
+    let is_as_named = named.is_none_or(|named| named.replace('-', "") == algorithm);
+    (is_as_named && digits.bytes().all(|b| b.is_ascii_hexdigit())).then(|| format!("{algorithm}:{digits}"))
 }
 
 /// Downloads `url` to `file`, reporting progress through `tell`. Unless `may_be_local` is set, fails if the data
@@ -382,6 +383,19 @@ mod tests {
     async fn a_checksum_in_the_map_cannot_name_a_program() {
         let error = verify("/dev/null", Some("/usr/bin/md5:0")).await.unwrap_err();
         assert!(error.contains("unknown kind"), "{error}");
+    }
+
+    #[test]
+    fn a_checksum_may_be_spelt_as_other_tools_print_it() {
+        let digits = "aB".repeat(32);
+        for start in ["", "sha256:", "SHA256:", " SHA-256: "] {
+            let expected = format!("sha256:{}", "ab".repeat(32));
+            assert_eq!(normalise_checksum(&format!("{start}{digits}\n")), Some(expected));
+        }
+        assert!(normalise_checksum(&digits.repeat(2)).is_some_and(|it| it.starts_with("sha512:")));
+        for wrong in [format!("sha512:{digits}"), digits[..32].into(), digits.replace('a', "g")] {
+            assert_eq!(normalise_checksum(&wrong), None, "{wrong}");
+        }
     }
 
     #[test]

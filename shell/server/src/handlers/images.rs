@@ -264,11 +264,11 @@ async fn resolve_source(request: AddImage, may_be_local: bool) -> Result<AddImag
     };
 
     let checksum = match (&request.checksum, list) {
-        (Some(checksum), _) => fetch::normalise_checksum(checksum.clone()).ok_or_else(|| {
+        (Some(checksum), _) => fetch::normalise_checksum(checksum).ok_or_else(|| {
             let what = format!(
-                "invalid checksum {checksum:?}: expected sha256: with 64 hex digits, or sha512: with 128"
+                "invalid checksum {checksum:?}: expected SHA-256 with 64 hex digits, or SHA-512 with 128"
             );
-            ApiError::new(ErrorKind::Invalid, what)
+            ApiError::new(ErrorKind::Invalid, what).field("checksum")
         })?,
         (None, Some(list)) => fetch::published_checksum(&list, &source, may_be_local).await?,
         (None, None) => return Ok(AddImage { source: Some(source), ..request }),

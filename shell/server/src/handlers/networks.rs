@@ -39,7 +39,8 @@ impl Context {
 
     async fn add_network(self, request: AddNetwork) -> Result<Network, ApiError> {
         let name = request.name.clone();
-        self.propose(create_command(request)?).await?;
+        let has_bridge = request.bridge.is_some();
+        self.propose(create_command(request)?).await.map_err(|error| blame_device(error, has_bridge))?;
         let network = find(&*self.newest_map().await, &name)?;
         self.audit(ClusterAction::NetworkAdded { name, device: network.device() });
         Ok(network)
@@ -47,7 +48,10 @@ impl Context {
 
     async fn change_network(self, name: String, request: ChangeNetwork) -> Result<Network, ApiError> {
         let from = find(&*self.newest_map().await, &name)?.device();
-        self.propose(change_command(name.clone(), request)?).await?;
+        let has_bridge = request.bridge.is_some();
+        self.propose(change_command(name.clone(), request)?)
+            .await
+            .map_err(|error| blame_device(error, has_bridge))?;
         let network = find(&*self.newest_map().await, &name)?;
         if network.device() != from {
             self.audit(ClusterAction::NetworkChanged { name, from, to: network.device() });
@@ -65,6 +69,11 @@ impl Context {
         let map = self.newest_map().await;
         Ok(Removed { losses: self.show_losses(&map, references::to_network(&map, &name)) })
     }
+}
+
+/// Names the field with the invalid device. The map's error does not tell a bridge from an uplink.
+fn blame_device(error: ApiError, has_bridge: bool) -> ApiError {
+    if has_bridge && &*error.code == "bad-device" { error.field("bridge") } else { error }
 }
 
 fn find(map: &ClusterMap, name: &str) -> Result<Network, ApiError> {

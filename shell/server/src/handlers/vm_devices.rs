@@ -66,7 +66,7 @@ pub(super) fn interface(
     request: &CreateInterface,
     default_model: InterfaceModel,
 ) -> Result<Interface, ApiError> {
-    let mac = request.mac.as_deref().map(parse_mac).transpose()?.unwrap_or_else(new_mac);
+    let mac = request.mac.as_deref().map(parse_new_mac).transpose()?.unwrap_or_else(new_mac);
     let settings = PortSettings { is_down: request.down, ..PortSettings::default() };
     Ok(Interface {
         mac,
@@ -128,6 +128,17 @@ fn interface_change(mac: &str, request: ChangeInterface) -> Result<InterfaceChan
 
 fn predecessor_names(map: &ClusterMap, vm: &holdfast_cluster::Vm) -> Vec<String> {
     StartGraph::new(map).predecessors(vm).map(|it| it.name.clone()).collect()
+}
+
+/// Parses the address of a new interface. An existing one may have any address that [`parse_mac`] accepts.
+fn parse_new_mac(text: &str) -> Result<[u8; 6], ApiError> {
+    let mac = parse_mac(text)?;
+    if mac == [0; 6] {
+        return Err(ApiError::new(ErrorKind::Invalid, "a MAC address of zeros is not valid")
+            .hint("omit `mac` to get a random address")
+            .field("mac"));
+    }
+    Ok(mac)
 }
 
 fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
