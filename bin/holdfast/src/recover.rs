@@ -180,9 +180,10 @@ fn what_next(stopped: &StoppedHost, dir: &str) -> String {
     text += &format!(
         "\n\nNothing was changed. Recover only if a majority of the voters is permanently lost, and only on\n\
          the surviving host with the highest position. If all other hosts are lost, run:\n  \
-         holdfast recover --dir {dir} --lost {}\n\
+         holdfast recover --dir {} --lost {}\n\
          If another host survives, remove it from --lost and add --survivor HOST=POSITION.\n\
          Add --dry-run to see first which volumes could lose writes.",
+        holdfast_text::shell_word(dir),
         others.join(",")
     );
     text

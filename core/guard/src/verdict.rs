@@ -537,9 +537,8 @@ fn describe(change: &LinkChange) -> String {
 }
 
 /// Quotes a path for a shell, because an intruder chooses the names that the advice repeats.
+///
+/// The guard's commands read `\xNN`, so the path needs no character that would seem to end the quotes or the command.
 fn quoted(path: &str) -> String {
-    match path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+@".contains(c)) {
-        true => path.into(),
-        false => format!("'{}'", path.replace('\'', r"\x27").replace('`', r"\x60")),
-    }
+    holdfast_text::shell_word(&path.replace('\'', r"\x27").replace('`', r"\x60")).into()
 }

@@ -123,7 +123,8 @@ fn many_copies(map: &ClusterMap, host: HostId) -> Option<Problem> {
 
 /// Returns the advice for a failed disk whose data may be needed.
 fn way_back(map: &ClusterMap, disk: &Disk) -> Option<String> {
-    let Disk { id, path, .. } = disk;
+    let id = &disk.id;
+    let path = holdfast_text::shell_word(&disk.path);
     let host = map.host_name(disk.host);
 
     if map.waits_for_disk(disk) {

@@ -10,6 +10,7 @@ use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use holdfast_settings::{
     BootDevice, DiskBus, HOST_CPU, InterfaceModel, QEMU_BLOCK_SIZE, USER_NETWORK, VmSettingsPatch,
 };
+use holdfast_text::shell_word;
 
 /// Maximum length of a proposed name. It must not exceed the cluster's limit for names.
 pub const MAX_NAME_CHARS: usize = 63;
@@ -189,7 +190,7 @@ fn device_refusals(vm: &Description, plan: &Plan) -> Vec<Refusal> {
         let Some(excess) = labels.get(most..).filter(|excess| !excess.is_empty()) else { continue };
         let what = format!("it has {} {noun}, and a virtual machine can have {most}", labels.len());
         let last = Vec::from_iter(excess.iter().map(|label| plan.entry(label))).join(",");
-        let hint = format!("leave {} out, for example with `without` {last}", excess.len());
+        let hint = format!("leave {} out, for example with `without` {}", excess.len(), shell_word(&last));
         all.push(Refusal::new(what, hint).needing(Choice::Without));
     }
 
@@ -203,7 +204,7 @@ fn device_refusals(vm: &Description, plan: &Plan) -> Vec<Refusal> {
 impl Plan {
     /// Extends the `hint` of a device's refusal by the way to leave that device out.
     pub fn or_without(&self, hint: &str, label: &str) -> String {
-        format!("{hint}; or leave the device out with `without` {}", self.entry(label))
+        format!("{hint}; or leave the device out with `without` {}", shell_word(&self.entry(label)))
     }
 
     /// Returns the entry of `without` for a device. It names the VM, so that it also works in a request for many.
@@ -234,7 +235,8 @@ impl Choices {
             return Ok(chosen.clone());
         }
 
-        let mut hint = format!("choose one from `holdfast network ls` with `networks` \"{old}=NETWORK\"");
+        let pair = format!("{old}=NETWORK");
+        let mut hint = format!("choose one from `holdfast network ls` with `networks` {}", shell_word(&pair));
         let found = match &interface.link {
             Link::Nat => return Ok(USER_NETWORK.into()),
             Link::Unknown => None,
@@ -244,9 +246,10 @@ impl Choices {
             Link::Bridge { bridge, vlan, trunk } => {
                 let tags = vlan
                     .map(|id| format!(" --vlan {id}"))
-                    .or(trunk.as_ref().map(|ids| format!(" --trunk {ids}")));
+                    .or(trunk.as_ref().map(|ids| format!(" --trunk {}", shell_word(ids))));
                 hint = format!(
-                    "run `holdfast network add NAME --bridge {bridge}{}`, or {hint}",
+                    "run `holdfast network add NAME --bridge {}{}`, or {hint}",
+                    shell_word(bridge),
                     tags.unwrap_or_default()
                 );
                 networks.iter().find(|it| (&it.bridge, &it.vlan, &it.trunk) == (bridge, vlan, trunk))

@@ -6,6 +6,7 @@
 use crate::{FileName, Refusal};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec, vec::Vec};
+use holdfast_text::shell_word;
 
 /// The folder in which ESXi shows each datastore, by its UUID and by its name.
 pub const DATASTORES: &str = "/vmfs/volumes";
@@ -114,7 +115,8 @@ impl Scope {
         let path = reference.as_str();
         let (datastore, _) = reference.datastore().unwrap_or_default();
         let option = format!(
-            "give `datastores` {datastore}=FOLDER, with the folder below the source at which it is mounted"
+            "give `datastores` {}, with the folder below the source at which it is mounted",
+            shell_word(&format!("{datastore}=FOLDER"))
         );
         match Vec::from_iter(found)[..] {
             [folder] if parts(folder).starts_with(&parts(&self.root)) => Ok(folder.clone()),
@@ -148,7 +150,7 @@ impl Scope {
             }
             None => common,
         };
-        format!("name {source} as the source, and select the virtual machine with `only`")
+        format!("name {} as the source, and select the virtual machine with `only`", shell_word(&source))
     }
 }
 

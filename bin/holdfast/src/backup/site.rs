@@ -13,6 +13,7 @@ use holdfast_api::site_restore::{
 use holdfast_api::size::show;
 use holdfast_api::tasks::{Task, TaskState};
 use holdfast_api::{ApiError, Client, ErrorKind};
+use holdfast_text::shell_word;
 use serde_json::json;
 
 /// The options of `backup restore` for a whole site.
@@ -104,7 +105,12 @@ fn options(request: &RestoreSite) -> Vec<String> {
     single
         .into_iter()
         .flatten()
-        .chain(request.networks.iter().map(|(old, new)| format!("--network {old}={new}")))
+        .chain(
+            request
+                .networks
+                .iter()
+                .map(|(old, new)| format!("--network {}", shell_word(&format!("{old}={new}")))),
+        )
         .collect()
 }
 

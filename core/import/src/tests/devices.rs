@@ -35,7 +35,7 @@ fn a_draft_has_every_obstacle_and_the_rest_of_the_vm() {
         .replace("LAN", "Other")
         .replace("SRV-DC01 (old)", "é");
     let vm = without(&format!("{text}scsi1.sharedBus = physical"), &[]);
-    let expected = ["`without` scsi0:2", "scsi1:0 is shared", "no name", "\"Other=NETWORK\""];
+    let expected = ["`without` scsi0:2", "scsi1:0 is shared", "no name", "`networks` Other=NETWORK"];
     assert_says(&obstacles(&vm), &expected);
     assert_eq!(vm.refusals.len(), expected.len());
     assert_eq!(Vec::from_iter(vm.disks.iter().map(|disk| &*disk.label)), ["scsi0:10", "nvme0:0"]);

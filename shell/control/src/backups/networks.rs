@@ -94,6 +94,6 @@ fn command(network: &AddNetwork) -> Option<String> {
     {
         words.extend(value.iter().flat_map(|value| [option, value]));
     }
-    let is_plain = words.concat().chars().all(|c| c.is_ascii_alphanumeric() || "-_.,+@".contains(c));
+    let is_plain = words.iter().all(|word| holdfast_text::shell_word(word) == *word);
     is_plain.then(|| format!("holdfast network add {}", words.join(" ")))
 }

@@ -204,7 +204,8 @@ fn judge_hint(
     nonces: &OpenNonces,
     at_hint: Content,
 ) -> anyhow::Result<Found> {
-    let path = disk.path.display();
+    let path = disk.path.to_string_lossy();
+    let word = holdfast_text::shell_word(&path);
     let there = match at_hint {
         Content::Disk { identity: old, generation, .. }
             if old.disk == disk.id && nonces.is_reverted(map, &old, generation) =>
@@ -212,14 +213,14 @@ fn judge_hint(
             anyhow::bail!(
                 "{path} holds an older state of this disk, and may lack its last writes; connect the disk \
                  itself, or run `holdfast disk lost {}` to rebuild it; if no other copy is left, `holdfast disk \
-                 add {path}` continues without those writes",
+                 add {word}` continues without those writes",
                 disk.id
             )
         }
         Content::Disk { identity: copy, .. } if copy.disk == disk.id && !nonces.is_old_image(map, &copy) => {
             anyhow::bail!(
                 "{path} is not the device or file that held this disk, and may lack its last writes; connect the \
-             disk itself, or run `holdfast disk add {path}` if this is a complete copy of it"
+             disk itself, or run `holdfast disk add {word}` if this is a complete copy of it"
             )
         }
         Content::Disk { identity: old, .. } if old.disk == disk.id => {

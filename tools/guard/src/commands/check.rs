@@ -41,8 +41,11 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
         output::line(format!("{name}: {}.", headline(&findings, host.files().count())));
         print_stories(&findings);
         if !findings.is_empty() && (options.path("root").is_some() || options.path("state").is_some()) {
-            let [root, state] = [Some(host.root()), state.as_ref().map(State::folder)]
-                .map(|path| path.map_or("DIR".into(), |path| escape(path.as_os_str().as_bytes())));
+            let [root, state] = [Some(host.root()), state.as_ref().map(State::folder)].map(|path| {
+                path.map_or(String::from("DIR"), |path| {
+                    holdfast_text::shell_word(&escape(path.as_os_str().as_bytes())).into_owned()
+                })
+            });
             output::line(format!(
                 "\nFor this tree, `restore` and `accept` also need: --root {root} --state {state}"
             ));

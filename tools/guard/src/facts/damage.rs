@@ -32,7 +32,9 @@ pub fn of(
         let text = if file.is_some() { "the file has lost all its content" } else { "the file is gone" };
         let loose = file.and_then(|file| loosened(host, place, path, &file.state, history));
         // An administrator may have moved the file away on purpose.
-        let remedy = file.is_none().then(|| format!("run `holdfast guard restore {path}`"));
+        let remedy = file
+            .is_none()
+            .then(|| format!("run `holdfast guard restore {}`", holdfast_text::shell_word(path.as_str())));
         let lost = is_needed.then(|| Fact { remedy, ..damage(path, FindingCode::FileDamaged, text.into()) });
         return Vec::from_iter(lost.or(loose));
     };

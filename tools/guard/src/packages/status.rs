@@ -31,7 +31,7 @@ impl Package {
     pub fn reinstall(&self) -> String {
         format!(
             "if an intruder did this, reinstall the host; `apt-get reinstall {}` only puts the files back",
-            self.name
+            holdfast_text::shell_word(&self.name)
         )
     }
 }

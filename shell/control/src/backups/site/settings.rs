@@ -269,7 +269,8 @@ fn check_device(planner: &mut Planner<'_>, network: &AddNetwork) {
         0 => {}
         count if count == planner.devices.0.len() && network.uplink.is_some() => planner.refuse(format!(
             "Network {name} was {place}, and no host has that device. Add the network yourself with \
-             `holdfast network add`, or give `networks` {name}=NEW."
+             `holdfast network add`, or give `networks` {}.",
+            holdfast_text::shell_word(&format!("{name}=NEW"))
         )),
         _ => planner.warn(format!(
             "Network {name} was {place}. Its VMs cannot run on the hosts that lack {device}: {}.",
