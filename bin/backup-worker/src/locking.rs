@@ -52,6 +52,7 @@ pub(super) fn run(
         // because it may first have to free space for the lock.
         Operation::Connect { .. }
         | Operation::Open
+        | Operation::AddPassword(_)
         | Operation::Measure
         | Operation::ListReadable
         | Operation::Prune { .. } => return execute(repository, operation),

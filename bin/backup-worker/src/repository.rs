@@ -86,6 +86,7 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
             return Ok(json!((&repository.id, backups)));
         }
         Operation::Open => return Ok(json!(repository.id)),
+        Operation::AddPassword(target) => return Ok(json!(repository.add_password(&target)?)),
         Operation::Measure => return Ok(json!(repository.measure()?)),
         Operation::ListReadable => return Ok(json!(repository.list_readable()?)),
         Operation::Manifest { backup } => return Ok(json!(repository.manifest(&backup)?)),

@@ -58,7 +58,7 @@ pub struct Options {
 /// A repository's master key. A job that has it need not derive it from the password, which is slow on purpose.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnlockedKey {
-    /// The hash of the key file and the password that gave this key. A change of either demands a new derivation.
+    /// The key file's ID, and the hash of that file and the password. A change of either demands a new derivation.
     pub source: String,
     /// The key in restic's JSON form.
     pub key: String,

@@ -130,7 +130,7 @@ fn after(start: UnixSeconds, pause: u64, now: UnixSeconds) -> u64 {
 }
 
 /// Returns the hosts that take scheduled work. None does during a shutdown of the cluster.
-fn hosts_up(map: &ClusterMap) -> Vec<HostId> {
+pub fn hosts_up(map: &ClusterMap) -> Vec<HostId> {
     map.working_hosts()
         .filter(|host| host.state == HostState::Up && !map.is_shut_down())
         .map(|host| host.id)

@@ -31,6 +31,7 @@ const FOR_OPERATORS: &[&str] =
 const FOR_VIEWERS: &[&str] = &[
     "alarm-acknowledged", "alarm-ended", "alarm-raised", "alarm-target-deleted", "alarm-target-set",
     "alarms-muted", "alarms-unmuted", "backing-full", "backing-space-recovered", "backup-deleted",
+    "backup-key-added", "backup-key-missing",
     "backup-loss-accepted", "backup-password-confirmed", "backup-policy-changed", "backup-pruning",
     "backup-requested", "backup-restored", "backup-site", "backup-target-added", "backup-target-changed",
     "backup-target-removed", "backups-adopted", "bad-frame", "bin-deleted", "bin-restored",

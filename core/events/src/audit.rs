@@ -325,6 +325,8 @@ pub enum BackupAction {
     Policy { name: String, is_set: bool },
     PasswordShown { target: String },
     PasswordConfirmed { target: String },
+    KeyAdded { target: String },
+    KeyMissing { target: String, reason: String },
 }
 
 impl BackupAction {
@@ -360,6 +362,20 @@ impl BackupAction {
             Self::LossAccepted { target } => info(
                 "backup-loss-accepted",
                 format!("the backups that have vanished from target {target} were given up"),
+            ),
+            Self::KeyAdded { target } => info(
+                "backup-key-added",
+                format!(
+                    "the password of backup target {target} had a byte order mark or white space around it; its \
+                     repository now also opens without them, as restic needs"
+                ),
+            ),
+            Self::KeyMissing { target, reason } => warning(
+                "backup-key-missing",
+                format!(
+                    "the password of backup target {target} has a byte order mark or white space around it, so keep its \
+                     file; restic needs a key without them, which cannot be added yet: {reason}"
+                ),
             ),
             Self::PasswordShown { target } => {
                 info("backup-password-shown", format!("the password of backup target {target} was shown"))

@@ -1,13 +1,13 @@
-//! Finds the key file that the password opens. A wrong file in the folder `keys` does not end the search.
+//! Finds the key file that the password opens, and adds key files. A wrong file in the folder `keys` does not end the search.
 
 use std::sync::Arc;
 
 use holdfast_backup_core::{Error, ErrorKind, Result, Target, UnlockedKey};
-use rustic_core::{Credentials, FileType, Id, OpenStatus};
+use rustic_core::{Credentials, FileType, Id, KeyOptions, OpenStatus};
 
 use crate::gate::Gate;
 use crate::layout;
-use crate::repository::closed;
+use crate::repository::{Repository, closed};
 use crate::storage::{Files, Storage, file_name};
 
 const KEY_BYTES_MAX: u32 = 64 << 10;
@@ -16,9 +16,30 @@ const COST_MAX: u64 = 1 << 24;
 
 type Opened = (rustic_core::Repository<OpenStatus>, Option<UnlockedKey>);
 
+impl Repository {
+    /// Lets the password of `target` open this repository too. Returns false if it does so already.
+    ///
+    /// This only adds a file, on which no other depends. It therefore needs no lock, and works in an append-only target.
+    pub fn add_password(&self, target: &Target) -> Result<bool> {
+        let try_password = || unlock(&self.storage.location, &self.gate, target);
+        match try_password() {
+            Ok(_) => return Ok(false),
+            Err(error) if matches!(error.kind, ErrorKind::WrongPassword | ErrorKind::Damaged) => {}
+            Err(error) => return Err(error),
+        }
+
+        self.operation(|| self.explain(self.opened()?.add_key(&target.password, &KeyOptions::default())))?;
+        try_password().map(|_| true)
+    }
+}
+
 pub(crate) fn unlock(location: &str, gate: &Arc<Gate>, target: &Target) -> Result<Opened> {
     let mut errors = Vec::new();
-    for key in gate.list(FileType::Key)? {
+    let mut keys = gate.list(FileType::Key)?;
+    // Each key that does not fit costs a slow derivation, so begin with the one that an earlier job has unlocked.
+    let known = target.options.unlocked.as_ref();
+    keys.sort_by_key(|(id, _)| !known.is_some_and(|known| known.source.starts_with(id.to_hex().as_str())));
+    for key in keys {
         let storage = Storage::new(location.into(), Box::new(gate.clone())).with_key(key);
         match try_key(&Arc::new(storage), key, target) {
             Ok(opened) => return Ok(opened),
@@ -62,7 +83,8 @@ fn try_key(storage: &Arc<Storage>, (id, size): (Id, u32), target: &Target) -> Re
     };
 
     // An earlier call's master key is reused only if it came from the same file and password.
-    let source = layout::hash(&[&file[..], target.password.as_bytes()].concat()).to_hex().to_string();
+    let hash = layout::hash(&[&file[..], target.password.as_bytes()].concat());
+    let source = format!("{}{}", id.to_hex().as_str(), hash.to_hex().as_str());
     let known = target.options.unlocked.as_ref().filter(|known| known.source == source);
     let credentials = known
         .and_then(|known| serde_json::from_str(&known.key).ok())

@@ -190,6 +190,7 @@ fn spawn_scheduled_work(tasks: &mut Tasks, services: &Services) {
 
     tasks.spawn(scrub::run(shared.clone(), services.scrubbed.clone()));
     tasks.spawn(holdfast_control::backups::pictures::sweep_regularly(shared.clone()));
+    tasks.spawn(holdfast_control::backups::passwords::add_visible_passwords(shared.clone()));
     tasks.spawn(scheduler::take_snapshots(shared.clone()));
     tasks.spawn(holdfast_control::backups::site::keep_described(shared.clone()));
     tasks.spawn(scheduler::start_backup_jobs(shared.clone()));

@@ -98,6 +98,8 @@ pub enum Operation {
     Connect { is_new: bool },
     /// Only opens the repository. Returns its ID: `String`.
     Open,
+    /// Lets another password open the repository. Returns `bool`, which is false if it did so already.
+    AddPassword(Box<Target>),
     /// Restores the reserve, and returns the bytes that the repository uses: `u64`.
     Measure,
     /// Returns the backups, and the error of each withheld snapshot file by its ID: `(Vec<Backup>, BTreeMap<String,

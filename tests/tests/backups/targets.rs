@@ -156,6 +156,50 @@ fn the_secrets_of_the_cluster_destroy_no_backup_on_an_append_only_server() {
     }
 }
 
+/// Restic does not trim a password from its environment, so it creates the repositories as version 0.2 did.
+#[test]
+fn a_repository_whose_password_has_invisible_characters_gets_the_visible_one_once() {
+    let mut cluster = Cluster::start(1);
+    let at = cluster.folder().display().to_string();
+    let share = Mount(cluster.folder().join("share"));
+    shell(&cluster, "mkdir share; mount -t tmpfs none share; printf '\u{feff}Correct-Horse \\r\\n' >saved");
+    shell(
+        &cluster,
+        "RESTIC_PASSWORD='\u{feff}Correct-Horse ' restic -r share/old init; cp -r share/{old,stored}",
+    );
+    let restic = |cluster: &Cluster, name: &str| {
+        let keys =
+            shell(cluster, &format!("restic --no-cache --no-lock -r share/{name} -p saved --json key list"));
+        serde_json::from_str::<Vec<serde_json::Value>>(&keys).expect("a list").len()
+    };
+    let add =
+        |name: &str| format!("backup target add {at}/share/{name} --name {name} --password-file {at}/saved");
+
+    cluster.run(1, &(add("new") + " --create"));
+    assert_eq!(restic(&cluster, "new"), 1);
+    assert_eq!(cluster.json(1, &["backup", "target", "password", "new"])["password"], "Correct-Horse");
+
+    for _ in 0..2 {
+        cluster.run(1, &add("old"));
+        assert_eq!(restic(&cluster, "old"), 2);
+        cluster.run(1, "backup target rm old --yes");
+    }
+
+    // A read-only target is stored with the whole password, as after an update from version 0.2.
+    succeed("mount", &["-o", "remount,ro", &share.0.to_string_lossy()]);
+    cluster.run(1, &(add("stored") + " --append-only"));
+    cluster.wait_event("backup-key-missing", "target stored", "");
+    succeed("mount", &["-o", "remount,rw", &share.0.to_string_lossy()]);
+    cluster.stop_host(1);
+    cluster.start_host(1);
+    cluster.wait_event("backup-key-added", "target stored", "");
+
+    cluster.run(1, &format!("backup target set stored --password-file {at}/saved"));
+    assert_eq!(restic(&cluster, "stored"), 2);
+    assert_eq!(cluster.json(1, &["backup", "target", "show", "stored"])["append_only"], true);
+    assert_eq!(cluster.events("backup-key-added").len(), 2);
+}
+
 /// Busy guests would starve a worker with a low priority. Its request would then time out, and the error would blame the
 /// target.
 #[test]

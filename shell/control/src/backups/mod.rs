@@ -8,6 +8,7 @@ mod listing;
 pub mod losses;
 mod networks;
 pub mod new_object;
+pub mod passwords;
 pub mod pictures;
 pub mod policies;
 pub mod reading;

@@ -159,6 +159,12 @@ impl Context {
             ..Default::default()
         };
 
+        new.password = if create {
+            holdfast_text::trim(&new.password).into()
+        } else {
+            Repository::new(&self.shared, &name, &new).fitting_password().await?
+        };
+
         // `last_sequence` is the number of the repository's latest backup. The trial below uses 0, because it is not known
         // yet.
         let add = |new: &cluster::BackupTarget, last_sequence| {
@@ -189,6 +195,10 @@ impl Context {
         let (id, backups) = connected?;
         new.repository = id;
         new.is_password_unconfirmed = is_new;
+        // A restore must work from a read-only target too. The cluster tries again later, and reports that failure.
+        if let Ok(visible) = Repository::new(&self.shared, &name, &new).add_visible_password().await {
+            new.password = visible;
+        }
 
         self.propose(add(&new, backups.last().map_or(0, |backup| backup.sequence))).await?;
         self.audit(BackupAction::TargetAdded { name: name.clone(), location: new.location.clone() });

@@ -77,7 +77,7 @@ impl Context {
     async fn change_backup_target(
         self,
         name: String,
-        request: ChangeBackupTarget,
+        mut request: ChangeBackupTarget,
     ) -> Result<ChangedBackupTarget, ApiError> {
         let began = Instant::now();
         let map = self.confirmed_map().await?;
@@ -86,9 +86,13 @@ impl Context {
             .get(&name)
             .ok_or_else(|| ApiError::not_found(ObjectType::BackupTarget, &name))?;
 
-        let new = changed(old, &request);
+        let mut new = changed(old, &request);
         if new.location != old.location && new.location.starts_with('/') {
             self.shared.config.paths.check_writable(self.caller(), &new.location).await?;
+        }
+        if let Some(password) = &mut request.password {
+            *password = Repository::new(&self.shared, &name, &new).fitting_password().await?;
+            new.password.clone_from(password);
         }
         Repository::new(&self.shared, &name, &new).check_opens().await?;
 
