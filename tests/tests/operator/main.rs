@@ -16,6 +16,7 @@ mod management;
 mod metrics_and_log;
 mod monitoring;
 mod recording;
+mod saved_files;
 mod single_sign_on;
 mod stats;
 mod why;
