@@ -7,6 +7,7 @@ import { exactBytes } from "../shared/format.js";
 import { tagsField } from "../shared/names.js";
 import { go } from "../shared/place.js";
 import { cluster, hostName } from "../shared/store.js";
+import { readText } from "../shared/text-file.js";
 import type { ImportVms, SourceKeys, Task } from "../shared/types.js";
 import { copies, poolField, withNumbers } from "./shared.js";
 import { beginOvaUpload } from "./upload.js";
@@ -53,7 +54,7 @@ export async function openLogin(request: ImportVms) {
       { name: "ssh_key", label: "Private SSH key, instead of the password", kind: "file", isRare: true },
     ],
     verb: "Search",
-    act: async ({ password, ssh_key }) => checkImport({ ...request, fingerprint, password: password as string, ssh_key: (await (ssh_key as File).text()) || undefined }),
+    act: async ({ password, ssh_key }) => checkImport({ ...request, fingerprint, password: password as string, ssh_key: (await readText(ssh_key as File, "ssh_key")) || undefined }),
   });
 }
 

@@ -4,11 +4,8 @@ import { callApi } from "../shared/api.js";
 import { openDialog } from "../shared/dialog.js";
 import { Facts, Section } from "../shared/parts.js";
 import { may } from "../shared/store.js";
+import { readText } from "../shared/text-file.js";
 import type { CertificateStatus } from "../shared/types.js";
-
-/** More than a host accepts, so the host explains the limit, and the browser never reads a huge file. */
-const MAX_READ_BYTES = 64 << 10;
-const read = (file: unknown) => (file as File).slice(0, MAX_READ_BYTES).text();
 
 const install = (current?: string) =>
   openDialog({
@@ -20,7 +17,7 @@ const install = (current?: string) =>
     ],
     equivalent: (values) => ["PUT", "/certificate", values],
     act: async ({ name, chain, key }) => {
-      await callApi("PUT", "/certificate", { name, chain: await read(chain), key: await read(key) });
+      await callApi("PUT", "/certificate", { name, chain: await readText(chain as File, "chain"), key: await readText(key as File, "key") });
       return `The certificate for ${name} is installed`;
     },
   });
