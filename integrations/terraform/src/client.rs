@@ -65,7 +65,7 @@ impl Client {
                 ))
                 .hint(format!("set it in the provider's block, or as {variable} in the environment")));
             }
-            Ok(value.trim().to_owned())
+            Ok(crate::spelling::visible_start(&value).trim_end().to_owned())
         };
 
         let addresses = setting("addresses")?.split(',').map(|address| with_port(address.trim())).collect();
@@ -244,8 +244,14 @@ fn connector(ca_file: &str) -> Result<TlsConnector> {
         Error::new(format!("`ca_file` {ca_file} cannot be used: {why}"))
             .hint("copy /var/lib/holdfast/identity/ca.pem from a host")
     };
+    let bytes = std::fs::read(ca_file).map_err(|why| unusable(&why))?;
+    let (pem, _, had_errors) = encoding_rs::UTF_8.decode(&bytes);
+    if had_errors {
+        return Err(unusable(&"it is not valid text in UTF-8, or in UTF-16 with a byte order mark"));
+    }
+
     let mut roots = rustls::RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(ca_file).map_err(|why| unusable(&why))? {
+    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         roots.add(certificate.map_err(|why| unusable(&why))?).map_err(|why| unusable(&why))?;
     }
     if roots.is_empty() {

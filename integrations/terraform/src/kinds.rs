@@ -5,7 +5,7 @@ use crate::model::Nesting::{Labelled, Once, Optional, Repeated};
 use crate::model::Omitted::{Default, Kept, Null, Observed, Output, Required};
 use crate::model::Shape::{Block, Bool, List, Map, Number, Set, Size, Text};
 use crate::model::{Field, Kind, Omitted, Special, field};
-use crate::spelling::{address, trimmed, trunk};
+use crate::spelling::{address, ssh_key, trunk};
 
 pub const KINDS: [&Kind; 9] = [&VM, &VOLUME, &IMAGE, &NETWORK, &RULE, &TARGET, &POLICY, &USER, &GRANT];
 
@@ -108,7 +108,7 @@ pub const INTERFACE: &[Field] = &[
 #[rustfmt::skip]
 pub const CLOUD_INIT: &[Field] = &[
     field("user", Text, Null, "The login user to create."),
-    field("ssh_keys", List, EMPTY, "The user's public SSH keys.").spelt(trimmed),
+    field("ssh_keys", List, EMPTY, "The user's public SSH keys.").spelt(ssh_key),
     field("password_hash", Text, Null, "The user's password, from `openssl passwd -6`.").secret(),
     field("user_data", Text, Null, "Your own user-data, Ignition or Talos data, or an answer file for Windows.").secret(),
     field("ip", Text, Null, "The first interface's static address, such as `192.0.2.10/24`.").spelt(address),

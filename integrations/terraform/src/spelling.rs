@@ -1,12 +1,34 @@
 //! The usual forms of texts that the cluster respells or refuses. A text that cannot be read stays as it is, and the
 //! cluster then says what is wrong with it.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// Removes the white space around a text, such as the last newline of a file.
-pub fn trimmed(text: &str) -> String {
-    text.trim().into()
+/// Removes the byte order mark and the white space that `file()` leaves at the start of a text.
+pub fn visible_start(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim_start()
+}
+
+/// Returns a public SSH key as the one line that the cluster stores.
+pub fn ssh_key(text: &str) -> String {
+    let text = visible_start(text).trim_end();
+    putty_key(text).unwrap_or_else(|| text.replace('\t', " "))
+}
+
+/// Converts the form of RFC 4716.
+fn putty_key(text: &str) -> Option<String> {
+    let inner = text
+        .strip_prefix("---- BEGIN SSH2 PUBLIC KEY ----")?
+        .strip_suffix("---- END SSH2 PUBLIC KEY ----")?;
+    let inner = inner.replace('\r', "").replace("\\\n", "");
+    let base64: String = inner.lines().filter(|line| !line.contains(':')).map(str::trim).collect();
+    let comment = inner.lines().find_map(|line| line.strip_prefix("Comment:")).unwrap_or_default();
+
+    // A key begins with the name of its type, after the four bytes of that name's length.
+    let key = BASE64_STANDARD.decode(&base64).ok()?;
+    let name = str::from_utf8(key.get(4..4 + usize::from(*key.get(3)?))?).ok()?;
+    Some(format!("{name} {base64} {}", comment.trim().trim_matches('"')).trim_end().into())
 }
 
 /// Respells an IP address, which may have a prefix length.

@@ -254,6 +254,23 @@ fn only_other_data_for_cloud_init_repeats_the_first_boot() {
 }
 
 #[test]
+fn a_key_and_user_data_from_windows_show_no_drift() {
+    let base64 = "AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f";
+    let line = format!("ssh-ed25519 {base64} ada");
+    let putty = format!(
+        "---- BEGIN SSH2 PUBLIC KEY ----\r\nComment: \"ada\"\r\n{base64}\r\n---- END SSH2 PUBLIC KEY ----\r\n"
+    );
+    for saved in [putty, format!("\u{feff}{}\r\n", line.replace(' ', "\t"))] {
+        assert_eq!(crate::spelling::ssh_key(&saved), line);
+    }
+
+    let mut state = json!({ "cloud_init": { "user_data": "\u{feff}mine" } });
+    let view = json!({ "cloud_init": { "has_password": false, "user_data_sha256": sha256("mine") } });
+    crate::vm::mark_differences(&mut state, &view);
+    assert_eq!(state["cloud_init"]["user_data"], "\u{feff}mine");
+}
+
+#[test]
 fn a_trunk_has_one_meaning_in_all_its_spellings() {
     for (given, usual) in [("10,11,12", "10-12"), ("30, 10-20,15", "10-20,30"), ("", ""), ("9-x", "9-x")] {
         let state = json!({ "trunk": given });

@@ -137,7 +137,10 @@ pub fn mark_differences(state: &mut Value, view: &Value) {
         state["password_hash"] = CHANGED.into();
     }
     let digest = live["user_data_sha256"].as_str();
-    if state["user_data"].as_str().map(sha256).as_deref() != digest {
+    // The cluster removes invisible characters from the start if the guest would stumble over them.
+    let given = state["user_data"].as_str();
+    let forms = [given, given.map(crate::spelling::visible_start)];
+    if forms.iter().all(|form| form.map(sha256).as_deref() != digest) {
         state["user_data"] = digest.map(stand_in).into();
     }
 }

@@ -13,6 +13,8 @@ import time
 import uuid
 from urllib.parse import quote, urlencode, urlsplit
 
+# A lookup keeps the byte order mark of a file.
+MARK = "\ufeff"
 DEFAULT_PORT = 7402
 CONNECT_SECONDS = 5
 # The slowest request of the modules is a snapshot, which a host gives up after about 40 s.
@@ -61,12 +63,15 @@ def by_id(collection, item):
 
 def read_token(token, token_file):
     if token:
-        return token.strip()
+        return token.lstrip(MARK).strip()
     if not token_file:
         raise Failure("Set api_token or api_token_file; `holdfast api-token create` prints a token.")
     try:
-        with open(token_file, encoding="ascii", errors="replace") as file:
-            return file.read().strip()
+        with open(token_file, "rb") as file:
+            content = file.read()
+        return content.decode(json.detect_encoding(content)).strip()
+    except UnicodeDecodeError as error:
+        raise Failure(f"api_token_file {token_file} is not text in UTF-8 or UTF-16; save it as UTF-8.") from error
     except OSError as error:
         raise Failure(f"Cannot read api_token_file {token_file}: {error.strerror}.") from error
 

@@ -6,11 +6,13 @@ A step is a function that takes the VM's revision, and sends one request. All re
 """
 
 import ipaddress
+import re
+from base64 import b64decode
 from copy import deepcopy
 from hashlib import sha256
 from urllib.parse import quote
 
-from .api import Failure, by_id, by_name
+from .api import MARK, Failure, by_id, by_name
 
 # The options that have the same name and value in the API's requests and answers.
 SETTINGS = {
@@ -61,8 +63,22 @@ def cloud_init_request(options):
     """Returns the cloud-init data of a task for the API, which takes each key as one line without its end."""
     body = given(options, options)
     if "ssh_keys" in body:
-        body["ssh_keys"] = [line.strip() for text in body["ssh_keys"] for line in text.splitlines() if line.strip()]
+        text = "\n".join(body["ssh_keys"]).replace(MARK, "").replace("\t", " ")
+        text = re.sub(r"(?s)---- BEGIN SSH2 PUBLIC KEY ----(.*?)---- END SSH2 PUBLIC KEY ----", putty_key, text)
+        body["ssh_keys"] = [line.strip() for line in text.splitlines() if line.strip() and not line.startswith("#")]
     return body
+
+
+def putty_key(block: re.Match) -> str:
+    """Returns a key in the form of RFC 4716 as the line that the cluster stores. The cluster explains a damaged one."""
+    lines = re.sub(r"\\\r?\n", "", block[1]).splitlines()
+    encoded = "".join(line.strip() for line in lines if ":" not in line)
+    comment = "".join(line.partition(":")[2] for line in lines if line.lower().startswith("comment:"))
+    try:
+        key = b64decode(encoded)
+        return " ".join([key[4 : 4 + key[3]].decode(), encoded, comment.strip().strip('"')])
+    except (ValueError, IndexError):
+        return block[0]
 
 
 def view_of_cloud_init(data):
@@ -246,6 +262,10 @@ def plan_cloud_init(run, vm, view):
     body = cloud_init_request(run.params["cloud_init"])
     stored = view["cloud_init"]
     wanted = view_of_cloud_init(body)
+    # The cluster removes invisible characters from the start if the guest would stumble over them.
+    visible = body.get("user_data", "").lstrip(MARK).lstrip()
+    if sha256(visible.encode()).hexdigest() == stored.get("user_data_sha256"):
+        wanted["user_data_sha256"] = stored["user_data_sha256"]
 
     # A task without a login leaves the login alone, which may come from a template.
     keeps_login = not any(name in wanted for name in LOGIN)
