@@ -17,7 +17,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use holdfast_api::token::Secret;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{LoginProvider, Person};
-use holdfast_control::access::oidc::{Client, Identity, ProviderError, Redemption, quoted, redirect_url};
+use holdfast_control::access::oidc::{
+    Client, Identity, ProviderError, Redemption, WithheldGroups, is_issuer, quoted, redirect_url,
+};
 use holdfast_control::callers::Caller;
 use holdfast_control::unix_seconds;
 use holdfast_events::AccessAction;
@@ -185,12 +187,19 @@ impl Visit {
         })?;
 
         // An answer that names its issuer must name this provider (RFC 9207).
-        if answer.iss.is_some_and(|issuer| issuer != provider.issuer) {
+        if answer.iss.is_some_and(|issuer| !is_issuer(provider, &issuer)) {
             return Err(refusal(format!("the answer does not come from {}", provider.name)));
         }
         if let Some(error) = answer.error {
             let reason = quoted(format!("{error} {}", answer.error_description).trim_end());
-            return Err(refusal(format!("{} did not log you in: {reason}", provider.name)));
+            let refused = refusal(format!("{} did not log you in: {reason}", provider.name));
+            // A provider may offer a scope that it does not allow to this client.
+            if error == "invalid_scope" {
+                return Err(
+                    refused.hint("ask an admin to choose other scopes, with `holdfast login-provider set`")
+                );
+            }
+            return Err(refused);
         }
 
         let redemption = Redemption {
@@ -224,7 +233,7 @@ impl Visit {
             return Err(refusal(format!("login provider {} was changed during this login", provider.name)));
         }
         let refused = no_role(provider, &identity);
-        let Identity { subject, name: user, groups } = identity;
+        let Identity { subject, name: user, groups, withheld } = identity;
         let event = AccessAction::LoginWithoutRole {
             provider: provider.name.clone(),
             user: user.clone(),
@@ -233,6 +242,12 @@ impl Visit {
         };
         let person = Person::Provided { provider: provider.name.clone(), subject, user, groups };
         if map.people.held_by(&person).is_none() {
+            if let Some(why) = withheld {
+                self.record(AccessAction::ProviderFailed {
+                    name: provider.name.clone(),
+                    why: why.to_string(),
+                });
+            }
             self.record(event);
             return Err(refused);
         }
@@ -260,21 +275,33 @@ fn refusal(what: impl Into<String>) -> ApiError {
     ApiError::new(ErrorKind::Unauthorized, what).hint("start again at the login form")
 }
 
-fn no_role(provider: &LoginProvider, Identity { subject, name, groups }: &Identity) -> ApiError {
+fn no_role(provider: &LoginProvider, Identity { subject, name, groups, withheld }: &Identity) -> ApiError {
     let shown = Vec::from_iter(groups.iter().take(SHOWN_GROUPS).map(|it| quoted(it))).join(", ");
-    let groups = match groups.len() {
-        0 => format!("It sent no groups in the claim {}", provider.groups_claim),
-        1..=SHOWN_GROUPS => format!("Your groups are {shown}"),
-        count => format!("Your groups are {shown} and {} more", count - SHOWN_GROUPS),
+    let listing = match (withheld, groups.len()) {
+        (Some(why), _) => format!("It did not fill the claim {}, because {why}", provider.groups_claim),
+        (None, 0) => format!("It sent no groups in the claim {}", provider.groups_claim),
+        (None, 1..=SHOWN_GROUPS) => format!("Your groups are {shown}"),
+        (None, count) => format!("Your groups are {shown} and {} more", count - SHOWN_GROUPS),
     };
+
+    let remedy = match withheld {
+        Some(WithheldGroups::Overage) => {
+            "let the provider send only the groups that are assigned to this application, or to give a role"
+        }
+        Some(WithheldGroups::UserinfoRefused) => {
+            "let the provider put the groups into the ID token, or to give a role"
+        }
+        None if !groups.is_empty() => "give a role to one of your groups or",
+        None => "let the provider send your groups, or to give a role",
+    };
+
     let provider = &provider.name;
     let subject = quoted(subject);
     let what = format!(
-        "the provider {provider} knows you as {name}, but you have no role in this cluster. {groups}. Your subject ID is {subject}"
+        "the provider {provider} knows you as {name}, but you have no role in this cluster. {listing}. Your subject ID is {subject}"
     );
-    ApiError::new(ErrorKind::Forbidden, what).hint(
-        "ask an admin to give a role to one of your groups or to your subject ID, with `holdfast grant add`",
-    )
+    ApiError::new(ErrorKind::Forbidden, what)
+        .hint(format!("ask an admin to {remedy} to your subject ID, with `holdfast grant add`"))
 }
 
 /// Returns `next` if it is a path on this server, and otherwise the first page.

@@ -64,7 +64,8 @@ impl Site {
     }
 
     fn add_with_grant(&self) {
-        self.add("corp", &self.issuer, "secret.txt", "root.crt").expect("it is added");
+        // The provider calls itself without the slash.
+        self.add("corp", &format!("{}/", self.issuer), "secret.txt", "root.crt").expect("it is added");
         self.cluster.cli(1, &["grant", "add", "--provider=corp", "--group=Help Desk", "--role=operator"]);
     }
 
@@ -81,7 +82,12 @@ impl Site {
 
     /// Starts a login at the first host and submits the provider's forms. Returns the URL that leads back to the console.
     fn way_back(&self, jar: &str) -> String {
-        let mut forms = ["prompt=login&login=id-7&password=any", "prompt=consent"].into_iter();
+        self.way_back_as("id-7", jar)
+    }
+
+    fn way_back_as(&self, subject: &str, jar: &str) -> String {
+        let login = format!("prompt=login&login={subject}&password=any");
+        let mut forms = [login.as_str(), "prompt=consent"].into_iter();
         let mut url = self.url("corp");
         while !url.starts_with(&self.url("corp/callback")) {
             let mut arguments = vec!["-b", jar, "-c", jar, "-o", "/dev/null", "-w", "%{redirect_url}", &url];
@@ -164,7 +170,14 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
         (issuer, "secret.txt", "with-key.pem", "without a key"),
         (issuer, "wrong.txt", "root.crt", "refuses the client ID or the client secret"),
         (issuer, "odd.txt", "root.crt", "only letters and digits"),
-        (&format!("{issuer}/"), "secret.txt", "root.crt", "calls itself"),
+        (&format!("{issuer}/tenant"), "secret.txt", "root.crt", "calls itself"),
+        (&format!("{issuer}/keyless"), "secret.txt", "root.crt", "publishes no signing key"),
+        (
+            &format!("{issuer}/.well-known/openid-configuration"),
+            "secret.txt",
+            "root.crt",
+            "URL without /.well",
+        ),
         (&format!("{issuer}/huge"), "secret.txt", "root.crt", "longer than 512 KiB"),
         (&issuer.replace("https", "http"), "secret.txt", "root.crt", "must be an https URL"),
     ] {
@@ -191,7 +204,18 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
     assert_says(site.me(1, jar)["actor"].to_string(), "corp:alice");
     assert_says(site.curl(1, &["-b", jar, &back]), "invalid_grant");
 
-    // The hosts still have the old key when the provider returns with another one.
+    // The userinfo endpoint refuses these three people. Only the first has groups in the ID token.
+    let log_in = |subject: &str| {
+        let jar = &company.path(subject);
+        site.curl(1, &["-b", jar, "-c", jar, &site.way_back_as(subject, jar)])
+    };
+    assert_eq!(log_in("listed"), "");
+    assert_eq!(site.me(1, &company.path("listed"))["role"], "operator");
+    assert_says(log_in("silent"), "its userinfo endpoint refuses to answer");
+    assert_says(log_in("overage"), "only the groups that are assigned to this application");
+    cluster.wait_event("login-provider-failed", "corp", "a group overage");
+
+    // The hosts still have the old key when the provider returns with another one. It now signs its userinfo too.
     drop(provider);
     let provider = site.start_provider("ES256");
     assert_eq!(site.curl(1, &["-b", jar, "-c", jar, &site.way_back(jar)]), "");

@@ -126,12 +126,12 @@ impl Context {
 
         let refused = |error: ProviderError| {
             let (field, hint) = match error {
-                ProviderError::ClientRefused if has_encoded_characters(provider) => (
+                ProviderError::ClientRefused { .. } if has_encoded_characters(provider) => (
                     "client_secret",
                     "check the ID and the secret; if both are right, use ones with only letters and digits, because \
                      some providers do not decode other characters",
                 ),
-                ProviderError::NoSecret | ProviderError::ClientRefused => (
+                ProviderError::NoSecret | ProviderError::ClientRefused { .. } => (
                     "client_secret",
                     "copy the ID and the current secret of a confidential client from the provider",
                 ),
@@ -192,6 +192,11 @@ fn check_fields(provider: &LoginProvider) -> Result<(), ApiError> {
             "issuer",
             is_safe_url(&provider.issuer) && !provider.issuer.contains('?'),
             "an https URL without a user name or query",
+        ),
+        (
+            "issuer",
+            !provider.issuer.ends_with("/openid-configuration"),
+            "the URL without /.well-known/openid-configuration",
         ),
         ("client_id", is_line(&provider.client_id), line),
         ("client_secret", provider.client_secret.as_deref().is_none_or(is_line), line),

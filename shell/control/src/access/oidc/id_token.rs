@@ -1,4 +1,5 @@
-//! Verifies an ID token (OpenID Connect Core 1.0, section 3.1.3.7), and reads a person from its claims.
+//! Verifies an ID token (OpenID Connect Core 1.0, section 3.1.3.7) and signed userinfo (section 5.3.2), and reads a person
+//! from their claims.
 //!
 //! Only the provider's published keys count. Keys and URLs in a token's header are ignored. This module does no I/O.
 
@@ -20,6 +21,8 @@ const MAX_TRIED_KEYS: usize = 8;
 const MAX_SUBJECT_BYTES: usize = 255;
 /// Number of characters of a person's name that are kept.
 const MAX_NAME_CHARS: usize = 100;
+/// The only issuer whose tokens may name it without the scheme. Google documents both spellings.
+const GOOGLE: &str = "https://accounts.google.com";
 
 /// The reason why a provider's statement about a person is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -97,21 +100,34 @@ impl Key {
     }
 }
 
-/// Returns the claims of a token that `provider` has issued to this cluster, for the login with this `nonce`.
-pub(super) fn verify(
-    token: &str,
-    keys: &[Key],
-    provider: &LoginProvider,
-    nonce: &str,
-    now: u64,
-) -> Result<Value, TokenFault> {
-    let claims = signed_claims(token, keys)?;
-    let client = provider.client_id.as_str();
+/// The signer and the recipient that a JWT must have.
+pub(super) struct Parties<'a> {
+    /// The issuer as the provider's description spells it.
+    pub(super) issuer: &'a str,
+    pub(super) keys: &'a [Key],
+    pub(super) client: &'a str,
+}
+
+/// Returns the claims of a JWT that the provider has signed for this cluster.
+pub(super) fn addressed_claims(jwt: &str, parties: &Parties<'_>) -> Result<Value, TokenFault> {
+    let claims = signed_claims(jwt, parties.keys)?;
+
+    let is_google = parties.issuer == GOOGLE && claims["iss"].as_str() == GOOGLE.strip_prefix("https://");
+    if claims["iss"] != parties.issuer && !is_google {
+        return Err(TokenFault::Claim("iss"));
+    }
+    if !texts(&claims["aud"]).contains(&parties.client) {
+        return Err(TokenFault::Claim("aud"));
+    }
+    Ok(claims)
+}
+
+/// Returns the claims of an ID token that the provider has issued to this cluster, for the login with this `nonce`.
+pub(super) fn verify(token: &str, parties: &Parties<'_>, nonce: &str, now: u64) -> Result<Value, TokenFault> {
+    let claims = addressed_claims(token, parties)?;
     let audiences = texts(&claims["aud"]);
     for (claim, is_right) in [
-        ("iss", claims["iss"] == provider.issuer),
-        ("aud", audiences.contains(&client)),
-        ("azp", claims.get("azp").map_or(audiences.len() == 1, |party| party == client)),
+        ("azp", claims.get("azp").map_or(audiences.len() == 1, |party| party == parties.client)),
         ("nonce", claims["nonce"] == nonce),
         ("sub", claims["sub"].as_str().is_some_and(|it| (1..=MAX_SUBJECT_BYTES).contains(&it.len()))),
     ] {
@@ -155,6 +171,17 @@ pub struct Identity {
     /// A name that is safe in messages and cookies. People may be able to choose it, so it must not give any right.
     pub name: String,
     pub groups: BTreeSet<String>,
+    /// The reason why the person may have groups that the provider did not list.
+    pub withheld: Option<WithheldGroups>,
+}
+
+/// The reason why a provider has not listed a person's groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WithheldGroups {
+    #[error("the list of groups is too long for its token, which only refers to it (a group overage)")]
+    Overage,
+    #[error("its ID token lists no groups, and its userinfo endpoint refuses to answer")]
+    UserinfoRefused,
 }
 
 impl Identity {
@@ -168,17 +195,30 @@ impl Identity {
             return Err(TokenFault::OtherPerson);
         }
         let values = |name| [token].into_iter().chain(userinfo).flat_map(move |it| texts(claim(it, name)));
-        let name = [provider.name_claim.as_str(), "email", "sub"]
+
+        // AD FS sends only `upn` unless it has rules for more.
+        let name = [provider.name_claim.as_str(), "email", "upn", "sub"]
             .into_iter()
             .flat_map(values)
             .find(|it| !it.is_empty() && it.is_ascii());
         let plain = |c: char| if c.is_ascii_alphanumeric() || "@.-+".contains(c) { c } else { '_' };
+
+        let mut sources = [token].into_iter().chain(userinfo);
+        let has_overage = sources.any(|claims| is_only_referred_to(claims, &provider.groups_claim));
         Ok(Self {
             subject: token["sub"].as_str().unwrap_or_default().into(),
             name: name.unwrap_or_default().chars().take(MAX_NAME_CHARS).map(plain).collect(),
             groups: values(&provider.groups_claim).map(String::from).collect(),
+            withheld: has_overage.then_some(WithheldGroups::Overage),
         })
     }
+}
+
+/// Returns true if the claims say that the claim `name` exists elsewhere (section 5.6.2). Entra ID also has `hasgroups`
+/// for this.
+fn is_only_referred_to(claims: &Value, name: &str) -> bool {
+    let is_flagged = claims["hasgroups"] == true || claims["hasgroups"] == "true";
+    claims["_claim_names"].get(name).is_some() || (name == "groups" && is_flagged)
 }
 
 /// Finds a claim by its whole name, which may be a URL, or else by a path such as `realm_access.roles`.
@@ -209,15 +249,7 @@ mod tests {
     use serde_json::json;
 
     fn provider(groups_claim: &str) -> LoginProvider {
-        let issuer = "https://id".into();
-        let client_id = "hf".into();
-        LoginProvider {
-            issuer,
-            client_id,
-            groups_claim: groups_claim.into(),
-            name_claim: "nick".into(),
-            ..Default::default()
-        }
+        LoginProvider { groups_claim: groups_claim.into(), name_claim: "nick".into(), ..Default::default() }
     }
 
     fn new_key() -> (EcdsaKeyPair, Key) {
@@ -246,7 +278,64 @@ mod tests {
     }
 
     fn fault(token: &str, key: &Key) -> Option<TokenFault> {
-        verify(token, &[new_key().1, key.clone()], &provider(""), "n", 1000).err()
+        let keys = [new_key().1, key.clone()];
+        verify(token, &Parties { issuer: "https://id", keys: &keys, client: "hf" }, "n", 1000).err()
+    }
+
+    #[test]
+    fn only_google_may_name_itself_without_the_scheme() {
+        let (pair, key) = new_key();
+        let keys = [key];
+        for (issuer, stated, expected) in [
+            (GOOGLE, GOOGLE, None),
+            (GOOGLE, "accounts.google.com", None),
+            (GOOGLE, "http://accounts.google.com", Some(Claim("iss"))),
+            ("https://id", "id", Some(Claim("iss"))),
+            ("https://id", "accounts.google.com", Some(Claim("iss"))),
+        ] {
+            let token = token(&pair, json!({}), json!({"iss": stated}));
+            let fault = verify(&token, &Parties { issuer, keys: &keys, client: "hf" }, "n", 1000).err();
+            assert_eq!(fault, expected, "{stated} at {issuer}");
+        }
+    }
+
+    #[test]
+    fn signed_userinfo_needs_the_providers_key_and_both_names() {
+        let (pair, key) = new_key();
+        let (forger, _) = new_key();
+        let parties = Parties { issuer: "https://id", keys: &[key], client: "hf" };
+        for (signer, claims, expected) in [
+            (&pair, json!({"nonce": null, "iat": null, "exp": null}), None),
+            (&forger, json!({}), Some(Signature)),
+            (&pair, json!({"iss": "https://other"}), Some(Claim("iss"))),
+            (&pair, json!({"aud": "wiki"}), Some(Claim("aud"))),
+        ] {
+            let userinfo = token(signer, json!({}), claims.clone());
+            assert_eq!(addressed_claims(&userinfo, &parties).err(), expected, "{claims}");
+        }
+    }
+
+    #[test]
+    fn an_overage_is_found_only_for_the_claim_that_gives_roles() {
+        for (groups_claim, token, is_overage) in [
+            ("groups", json!({"_claim_names": {"groups": "src1"}}), true),
+            ("groups", json!({"hasgroups": true}), true),
+            ("groups", json!({"hasgroups": "true"}), true),
+            ("groups", json!({"hasgroups": false, "_claim_names": {"address": "src1"}}), false),
+            ("roles", json!({"hasgroups": true, "_claim_names": {"groups": "src1"}}), false),
+        ] {
+            let identity = Identity::of(&provider(groups_claim), &token, None).unwrap();
+            assert_eq!(identity.withheld, is_overage.then_some(WithheldGroups::Overage), "{token}");
+        }
+    }
+
+    /// AD FS sends a single group as a text. A comma in it must not make two groups, of which one may have a role.
+    #[test]
+    fn a_token_of_ad_fs_gives_a_name_and_its_single_group() {
+        let token = json!({"sub": "JI+g5=", "upn": "al@corp.example", "groups": "sales,admins"});
+        let identity = Identity::of(&provider("groups"), &token, None).unwrap();
+        assert_eq!(identity.name, "al@corp.example");
+        assert_eq!(Vec::from_iter(identity.groups), ["sales,admins"]);
     }
 
     #[test]

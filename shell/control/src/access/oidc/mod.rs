@@ -7,8 +7,8 @@ pub mod checks;
 mod id_token;
 mod requests;
 
-pub use id_token::{Identity, TokenFault};
-pub use requests::{Metadata, ProviderError, is_safe_url};
+pub use id_token::{Identity, TokenFault, WithheldGroups};
+pub use requests::{Metadata, ProviderError, is_issuer, is_safe_url};
 
 use crate::unix_seconds;
 use futures::FutureExt;
@@ -141,23 +141,66 @@ impl Client {
 
     async fn redeem(&self, login: &Redemption) -> Result<Identity, ProviderError> {
         let provider = &self.provider;
-        let metadata = self.metadata().await?;
+        let mut metadata = self.metadata().await?;
         let tokens = metadata.redeem(provider, &login.code, &login.verifier, &login.redirect_url).await?;
+
         let verify = |it: &Metadata| {
-            id_token::verify(&tokens.id_token, &it.keys, provider, &login.nonce, unix_seconds().0)
+            id_token::verify(&tokens.id_token, &it.parties(provider), &login.nonce, unix_seconds().0)
         };
-        let claims = match verify(&metadata) {
+        let mut verdict = verify(&metadata);
+        if verdict == Err(TokenFault::Signature) {
             // The provider may have rotated its keys.
-            Err(TokenFault::Signature) => verify(&*self.discovery(Duration::ZERO).await?),
-            verdict => verdict,
-        }?;
-        Ok(Identity::of(provider, &claims, metadata.userinfo(provider, &tokens).await?.as_ref())?)
+            metadata = self.discovery(Duration::ZERO).await?;
+            verdict = verify(&metadata);
+        }
+        let claims = verdict?;
+
+        match metadata.userinfo(provider, &tokens).await {
+            Ok(userinfo) => Ok(Identity::of(provider, &claims, userinfo.as_ref())?),
+            Err(error) => without_userinfo(Identity::of(provider, &claims, None)?, error),
+        }
+    }
+}
+
+/// Decides whether the ID token's `identity` is enough after the userinfo endpoint has failed with `error`.
+///
+/// Groups only add rights, so missing ones let no stranger in. AD FS and Entra ID refuse every request in some setups. Any
+/// other failure ends a login whose token is silent about groups, because Okta may list them only at that endpoint.
+fn without_userinfo(identity: Identity, error: ProviderError) -> Result<Identity, ProviderError> {
+    if !identity.groups.is_empty() || identity.withheld.is_some() {
+        Ok(identity)
+    } else if error == ProviderError::UserinfoRefused {
+        Ok(Identity { withheld: Some(WithheldGroups::UserinfoRefused), ..identity })
+    } else {
+        Err(error)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_failure_of_userinfo_ends_a_login_only_if_it_may_hide_groups_for_a_while() {
+        let provider = LoginProvider { groups_claim: "groups".into(), ..LoginProvider::default() };
+        let refused = ProviderError::UserinfoRefused;
+        let busy = ProviderError::Request { url: "https://id".into(), why: "the HTTP status is 429".into() };
+        let forged = ProviderError::Userinfo(TokenFault::Signature);
+
+        for (token, error, expected) in [
+            (json!({"groups": ["ops"]}), &refused, Ok(None)),
+            (json!({"groups": ["ops"]}), &busy, Ok(None)),
+            (json!({"hasgroups": true}), &refused, Ok(Some(WithheldGroups::Overage))),
+            (json!({}), &refused, Ok(Some(WithheldGroups::UserinfoRefused))),
+            (json!({}), &busy, Err(busy.clone())),
+            (json!({}), &forged, Err(forged.clone())),
+        ] {
+            let identity = Identity::of(&provider, &token, None).unwrap();
+            let withheld = without_userinfo(identity, error.clone()).map(|it| it.withheld);
+            assert_eq!(withheld, expected, "{token} and {error}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_of_cancelled_logins_is_bounded_and_leaves_room_for_another_address() {

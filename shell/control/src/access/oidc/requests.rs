@@ -1,6 +1,6 @@
 //! The requests to a provider. Each one uses HTTPS, follows no redirect, and is limited in time and size.
 
-use super::id_token::{Key, TokenFault};
+use super::id_token::{Key, Parties, TokenFault, addressed_claims};
 use super::quoted;
 use crate::system::curl::{Curl, failure, without_secrets};
 use holdfast_cluster::LoginProvider;
@@ -27,12 +27,19 @@ pub enum ProviderError {
     UnsafeEndpoint,
     #[error("it publishes no signing key for a supported algorithm, such as RS256 or ES256")]
     NoKey,
-    #[error("it refuses the client ID or the client secret")]
-    ClientRefused,
+    /// authentik gives the same error for a redirect URL that is not registered as for a wrong secret.
+    #[error(
+        "it refuses the client ID or the client secret, or does not know the redirect URL {redirect_url}"
+    )]
+    ClientRefused { redirect_url: String },
     #[error("it refuses the login's code with the error {error}")]
     CodeRefused { error: String },
     #[error("its ID token is refused, because {0}")]
     Token(#[from] TokenFault),
+    #[error("its userinfo endpoint refuses the login's access token")]
+    UserinfoRefused,
+    #[error("the answer of its userinfo endpoint is refused, because {0}")]
+    Userinfo(TokenFault),
     #[error("too many logins are waiting for it")]
     Busy,
 }
@@ -48,11 +55,13 @@ pub struct Metadata {
     pub scopes_supported: Option<Vec<String>>,
     token_endpoint_auth_methods_supported: Option<Vec<String>>,
     #[serde(skip)]
-    pub(super) keys: Vec<Key>,
+    keys: Vec<Key>,
 }
 
 #[derive(Deserialize)]
 struct KeySet {
+    /// authentik omits the list if it has no signing key.
+    #[serde(default)]
     keys: Vec<Value>,
 }
 
@@ -70,12 +79,18 @@ pub fn is_safe_url(url: &str) -> bool {
         && url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
 }
 
+/// Returns true if `stated` is the provider's issuer, with or without a final slash. Both spellings lead to the same
+/// description. authentik needs the slash, and Keycloak has none.
+pub fn is_issuer(provider: &LoginProvider, stated: &str) -> bool {
+    stated.trim_end_matches('/') == provider.issuer.trim_end_matches('/')
+}
+
 impl Metadata {
     pub async fn discover(provider: &LoginProvider) -> Result<Self, ProviderError> {
         provider.client_secret.as_ref().ok_or(ProviderError::NoSecret)?;
         let url = format!("{}/.well-known/openid-configuration", provider.issuer.trim_end_matches('/'));
         let found: Self = send(provider, &url, Curl::default()).await?.json()?;
-        if found.issuer != provider.issuer {
+        if !is_issuer(provider, &found.issuer) {
             return Err(ProviderError::OtherIssuer { stated: quoted(&found.issuer) });
         }
         if !is_safe_url(&found.authorization_endpoint) {
@@ -85,6 +100,10 @@ impl Metadata {
         let keys = keys.into_iter().filter_map(|key| serde_json::from_value(key).ok());
         let keys = Vec::from_iter(keys.filter(Key::is_usable));
         if keys.is_empty() { Err(ProviderError::NoKey) } else { Ok(Self { keys, ..found }) }
+    }
+
+    pub(super) fn parties<'a>(&'a self, provider: &'a LoginProvider) -> Parties<'a> {
+        Parties { issuer: &self.issuer, keys: &self.keys, client: &provider.client_id }
     }
 
     /// Checks the client's secret by redeeming an invented code. If the provider checks the code first, a wrong secret
@@ -132,7 +151,7 @@ impl Metadata {
         let answer = send(provider, &self.token_endpoint, curl).await?;
         match (answer.body["error"].as_str(), answer.status) {
             (Some("invalid_client" | "unauthorized_client"), _) | (_, 401) => {
-                Err(ProviderError::ClientRefused)
+                Err(ProviderError::ClientRefused { redirect_url: quoted(redirect_url) })
             }
             (Some(error), 400 | 403) => Err(ProviderError::CodeRefused { error: quoted(error) }),
             _ => answer.json(),
@@ -148,7 +167,16 @@ impl Metadata {
         let Some(url) = &self.userinfo_endpoint else { return Ok(None) };
         let mut curl = Curl::default();
         curl.set("header", &format!("Authorization: Bearer {}", tokens.access_token));
-        send(provider, url, curl).await?.json().map(Some)
+        let answer = send(provider, url, curl).await?;
+
+        match answer.status {
+            401 | 403 => Err(ProviderError::UserinfoRefused),
+            // OpenID Connect Core 1.0, section 5.3.2: an answer that is no JSON is a JWT.
+            200 if answer.body.is_null() => addressed_claims(answer.text.trim(), &self.parties(provider))
+                .map(Some)
+                .map_err(ProviderError::Userinfo),
+            _ => answer.json().map(Some),
+        }
     }
 }
 
@@ -161,6 +189,7 @@ struct Answer<'a> {
     status: u16,
     /// Null if the body is not JSON.
     body: Value,
+    text: String,
 }
 
 impl Answer<'_> {
@@ -186,7 +215,8 @@ async fn send<'a>(
 ) -> Result<Answer<'a>, ProviderError> {
     let local = |error: std::io::Error| failed(url, &format!("cannot run curl: {error}"));
     curl.set("url", url).set("proto", "=https").set("max-time", TIMEOUT_SECONDS);
-    curl.set("header", "Accept: application/json").flag("no-fail").set("write-out", "%{http_code}");
+    curl.set("header", "Accept: application/json, application/jwt;q=0.9");
+    curl.flag("no-fail").set("write-out", "%{http_code}");
     if let Some(ca) = &provider.ca {
         let path = curl.file(ca).map_err(local)?;
         // curl would otherwise trust the system's folder of authorities too.
@@ -204,5 +234,6 @@ async fn send<'a>(
     }
     let (body, status) = bytes.split_at(bytes.len().saturating_sub(3));
     let status = String::from_utf8_lossy(status).parse().unwrap_or_default();
-    Ok(Answer { url, status, body: serde_json::from_slice(body).unwrap_or_default() })
+    let text = String::from_utf8_lossy(body).into_owned();
+    Ok(Answer { url, status, body: serde_json::from_slice(body).unwrap_or_default(), text })
 }
