@@ -1,54 +1,16 @@
 #!/usr/bin/env bash
-# Writes, unpacks or checks the state of a sample host: state.sh write|unpack|check PROGRAM ARCHIVE
-#
-# tests/tests/repository/samples runs this script with a private network, host name and /run. The paths and addresses in
-# a sample are therefore the same on every machine. `check` must pass for the samples of all releases.
-set -Eeuo pipefail
-readonly step=$1 program=$2 archive=$3 home=/run/sample
-export HOLDFAST_DEMO=true HOLDFAST_LOG=info,openraft=off HOLDFAST_GUARD_SOCKET=/run/none
-trap 'echo "state.sh:$LINENO: failed: $BASH_COMMAND" >&2; tail -n 8 /run/log >&2' ERR
-trap 'jobs -p | xargs -r kill -KILL' EXIT
+# Writes or checks the sample of one host, with its backups and its guard. `check` must pass for the samples of all releases.
+# shellcheck source=tests/samples/lib.sh
+. "$(dirname "$0")/lib.sh"
 
-holdfast() { "$program" "$@" --yes --dir $home/host; }
 guard() { "$program" guard "$@" --state $home/guard; }
-# says TEXT COMMAND...: succeeds if the command prints the text.
-says() {
-    local said
-    said=$("${@:2}" 2>&1 || true)
-    [[ $said == *"$1"* ]] || { echo "'$1' is missing in: $said" >&2; return 1; }
-}
-
-wait_until() {
-    local end=$((SECONDS + 90))
-    until "$@" >/dev/null 2>&1; do
-        kill -0 "$process"
-        [ $SECONDS -lt $end ] || { echo "[timeout] $*" >&2; return 1; }
-        sleep 0.1
-    done
-}
-
-# io EXPORT COMMAND...: runs commands of qemu-io. A read with -P fails unless it finds that byte.
-io() {
-    local options=(-f raw --discard=unmap) command
-    [[ $2 != read* ]] || options+=(-r)
-    for command in "${@:2}"; do options+=(-c "$command"); done
-    timeout 90 qemu-io "${options[@]}" "nbd://127.0.0.1/$1"
-}
-
-start_daemon() {
-    env "$@" "$program" host run --dir $home/host >/run/log 2>&1 &
-    process=$!
-    wait_until holdfast volume ls
-}
-
-end_process() { kill "-$1" "$process"; wait "$process" 2>/dev/null || true; }
 
 run_guard() {
-    : >/run/log
-    "$program" guard watch $home/tree --state $home/guard --socket /run/guard.sock 2>/run/log &
-    process=$!
-    wait_until grep -q 'watching ' /run/log
-    end_process TERM
+    : >/run/guard.log
+    "$program" guard watch $home/tree --state $home/guard --socket /run/guard.sock 2>/run/guard.log &
+    daemons[1]=$!
+    wait_until grep -q 'watching ' /run/guard.log
+    end TERM 1
 }
 
 # Prints the IDs of the open findings in a file.
@@ -85,7 +47,7 @@ write_host() {
     echo throwaway-walrus-q7-pumice >password
     head -c 65536 /dev/zero | tr '\0' x >/run/image.raw
     holdfast init --name throwaway --host-name sample --addr 127.0.0.1 --disk $home/host/disk.img:1G
-    start_daemon
+    start 1
     wait_until holdfast volume create data --size 2G
     # A large write bypasses the journal. The last one lies in the second segment.
     io data 'write -P 1 0 128k' 'write -P 2 1G 4k'
@@ -106,11 +68,11 @@ write_host() {
     holdfast backup describe
 
     io data 'write -P 5 16k 4k' 'write -z 20k 4k' 'write -P 6 1M 64k'
-    end_process KILL
+    end KILL 1
     cp -a host crashed
-    start_daemon
+    start 1
     io data 'read 0 4k'
-    end_process TERM
+    end TERM 1
     mv host stopped
     # The flight recorder describes the machine.
     rm -rf {crashed,stopped}/{recorder.ring,charts.*,run,vms,backup-cache} backups/reserve
@@ -120,17 +82,13 @@ write_host() {
 
 check_clone() { io "$1" 'read -P 4 0 4k' 'read -P 1 4k 8k' 'read -P 0 12k 4k' 'read -P 0 4M 4k' 'read -P 2 1G 4k'; }
 
-# Starts the daemon on one of the data directories, and reads all data. The daemon's clock is set back to the sample's
-# time, so that no certificate or token has expired.
+# Starts the daemon on one of the data directories, and reads all data.
 check_host() {
     rm -rf host
     mv "$1" host
-    # shellcheck disable=SC2016 # the dynamic linker expands $LIB
-    start_daemon LD_PRELOAD='/usr/$LIB/faketime/libfaketimeMT.so.1' FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1 \
-        FAKETIME="$(printf %+d $(($(<written) - EPOCHSECONDS)))"
-    # The daemon notices that the file is a copy, if the file system records when it was created.
-    wait_until grep -Eq 'disk attached|a disk is not used' /run/log
-    grep -q 'disk attached' /run/log || holdfast disk add $home/host/disk.img
+    set_clock_back
+    start 1
+    attach 1 disk.img
     local second=('read -P 1 0 4k' 'read -P 3 4k 4k' 'read -P 0 8k 4k' 'read -P 1 24k 104k' 'read -P 2 1G 4k')
     io data "${second[@]}" 'read -P 5 16k 4k' 'read -P 0 20k 4k' 'read -P 6 1M 64k'
     io data@second "${second[@]}" 'read -P 1 12k 12k' 'read -P 0 128k 1M'
@@ -164,11 +122,6 @@ check_guard() {
     [ "$(<tree/etc/crontab)" = '# The first version' ]
 }
 
-umask 022
-hostname sample
-[ "$step" = check ] || rm -rf $home
-mkdir -p $home
-cd $home
 case $step in
 write)
     echo 'All keys, tokens and passwords here are throwaway. They are public, and protect nothing.' >README
@@ -177,10 +130,9 @@ write)
     echo "$EPOCHSECONDS" >written
     tar --sparse --sort=name --numeric-owner -c . | gzip -9n >"$archive"
     ;;
-unpack) tar -xzmf "$archive" ;;
 check)
     check_host stopped
-    end_process KILL
+    end KILL 1
     check_host crashed
     wait_until grep -rq ' [1-9][0-9]* records replayed' host/events
     says user-b holdfast events --last 200
@@ -190,17 +142,13 @@ check)
     holdfast backup restore clone --as copy
     check_clone copy
 
-    # The sample of the latest format has nothing to confirm.
-    says 'No upgrade waits' holdfast cluster confirm-upgrade --dry-run 2>/dev/null ||
-        wait_until says 'holdfast cluster confirm-upgrade' holdfast status
-    holdfast cluster confirm-upgrade
-    says 'No upgrade waits' holdfast cluster confirm-upgrade
+    confirm_upgrade
     io copy 'write -P 4 0 4k'
-    end_process KILL
+    end KILL 1
     mv host confirmed
     check_host confirmed
     check_clone copy
-    end_process KILL
+    end KILL 1
     check_guard
     ;;
 esac

@@ -1,16 +1,10 @@
 //! Tests that every addition to the commands since a release is accepted only in a later format (docs/decisions/0143).
 
 use super::types::current_text;
-use super::{ADVICE, read, releases};
-use holdfast_cluster::{Command, Format};
+use super::{ADVICE, format_of, read, releases};
+use holdfast_cluster::Command;
 use holdfast_sim::released::Schema;
 use std::collections::BTreeSet;
-
-/// Returns the format that a release's list of types names for the map.
-fn format_of(types: &str) -> Format {
-    let (_, rest) = types.split_once("\nmap core/cluster ClusterMap, version ").expect("it lists the map");
-    Format(rest.lines().next().and_then(|number| number.parse().ok()).expect("a version is a number"))
-}
 
 /// Returns the variants and fields that a release lacks, although a cluster in its format would accept them.
 fn ungated(released_types: &str) -> BTreeSet<String> {

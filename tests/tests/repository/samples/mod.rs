@@ -7,16 +7,10 @@ mod api;
 mod gates;
 mod messages;
 mod source;
+mod states;
 mod types;
 
-use holdfast_cluster::ClusterMap;
-use holdfast_consensus::StoppedControl;
-use holdfast_sim::released::Schema;
-use holdfast_tests::namespaces::isolated;
-use holdfast_tests::process::binary;
-use holdfast_tests::succeed;
-use holdfast_types::HostId;
-use std::path::Path;
+use holdfast_cluster::Format;
 
 const ADVICE: &str = "see \"Change a format\" in CONTRIBUTING.md";
 
@@ -47,6 +41,12 @@ fn releases(write_new: impl FnOnce(&str)) -> Vec<String> {
     folders
 }
 
+/// Returns the format that a release's list of types names for the map.
+fn format_of(types: &str) -> Format {
+    let (_, rest) = types.split_once("\nmap core/cluster ClusterMap, version ").expect("it lists the map");
+    Format(rest.lines().next().and_then(|number| number.parse().ok()).expect("a version is a number"))
+}
+
 /// Asserts that `now` has all lines of the file, in their order. New fields may add lines.
 fn assert_same_meaning(file: &str, now: &str) {
     let mut lines = now.lines();
@@ -56,41 +56,4 @@ fn assert_same_meaning(file: &str, now: &str) {
             "{file}:{number}: this line or an earlier one is misread; {ADVICE}"
         );
     }
-}
-
-/// Each release has an archive of a host's state, and a dump of its cluster map. The current program must read the same
-/// map from that archive, in a form that the types of that release describe. `write_new` creates these samples for a new
-/// release.
-#[test]
-fn the_data_directory_disk_backups_and_guard_history_of_each_release_are_read() {
-    isolated(|| {
-        let script = |step: &str, release: &str| {
-            let program = binary().to_string_lossy();
-            let archive = format!("{release}/state.tar.gz");
-            succeed("unshare", &["--uts", &in_tree("tests/samples/state.sh"), step, &program, &archive]);
-        };
-
-        let unpacked_map = |release: &str| {
-            script("unpack", release);
-            let stopped = StoppedControl::open(Path::new("/run/sample/crashed/control"), HostId(1));
-            stopped.expect("the database is read").map().clone()
-        };
-        let text = |map: &ClusterMap| format!("{map:#?}\n").replace("    ", " ");
-
-        let write_new = |release: &str| {
-            script("write", release);
-            write(&format!("{release}/map.txt"), &text(&unpacked_map(release)));
-        };
-
-        for release in releases(write_new) {
-            let map = unpacked_map(&release);
-            assert_same_meaning(&format!("{release}/map.txt"), &text(&map));
-
-            let released = Schema::new(&read(&format!("{release}/types.txt")), "map").shape("ClusterMap");
-            let encoded = postcard::to_vec(&map).expect("memory can be written");
-            assert_eq!(released.check(&encoded), Ok(()), "{release} makes another map of its log; {ADVICE}");
-
-            script("check", &release);
-        }
-    });
 }
