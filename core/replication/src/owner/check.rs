@@ -166,17 +166,17 @@ impl CheckReport {
         self.add(CheckDifference { block, snapshots, kind: DifferenceKind::WrongChecksum, copies, healed });
     }
 
-    /// Records that one of the `compared` copies holds intact data with `checksum` in place of a version.
+    /// Records that one of the `compared` copies has `content` in place of a version.
     fn add_other_version(
         &mut self,
         compared: &BTreeSet<ReplicaRef>,
         copy: ReplicaRef,
         version: Version,
-        checksum: u32,
+        content: BlockContent,
     ) {
         let block = version.block;
         let kind = DifferenceKind::Content;
-        let digest = |sum| BlockDigest { block, lsn: Lsn(0), content: BlockContent::Good(sum) };
+        let digest = |content| BlockDigest { block, lsn: Lsn(0), content };
 
         // If this version already has a difference, update only this copy's entry in it.
         let is_same = |known: &&mut CheckDifference| {
@@ -186,17 +186,16 @@ impl CheckReport {
         if let Some(known) = self.differences.iter_mut().find(is_same) {
             for (holder, held) in &mut known.copies {
                 if *holder == copy {
-                    *held = digest(checksum);
+                    *held = digest(content);
                 }
             }
             return;
         }
 
         // Otherwise add a difference in which all other copies hold the expected checksum.
-        let copies = compared
-            .iter()
-            .map(|it| (*it, digest(if *it == copy { checksum } else { version.checksum })))
-            .collect();
+        let expected = BlockContent::Good(version.checksum);
+        let copies =
+            compared.iter().map(|it| (*it, digest(if *it == copy { content } else { expected }))).collect();
         self.add(CheckDifference {
             block,
             snapshots: Some(version.first..=version.last),
@@ -495,8 +494,8 @@ impl Owner {
         if let Some(mut sync) = sync {
             for finding in sync.findings.drain(..) {
                 match finding.supply {
-                    Supply::Differs(checksum) => {
-                        check.report.add_other_version(&check.copies, finding.copy, finding.version, checksum)
+                    Supply::Differs(content) => {
+                        check.report.add_other_version(&check.copies, finding.copy, finding.version, content)
                     }
                     _ => check.report.add_finding(&finding, out),
                 }

@@ -9,17 +9,21 @@
 //! ```
 //!
 //! A check trusts no copy's list. Each copy first verifies the versions that it lists itself, and is then compared with
-//! the list of every other copy. A missing version is first fetched from the copy itself, so that no intact data is replaced.
+//! the list of every other copy. All copies are polled about a group before any of them is changed. A missing version is
+//! first fetched from the copy itself, so that no intact data is replaced. It is supplied only if most copies hold it (N10).
 //!
 //! A resync first gives the learner the boundaries. From then on the learner keeps new versions itself, so the
 //! list of missing versions does not grow.
 
 use super::{Owner, OwnerOutput};
 use crate::message::Body;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_checksum::block_checksum;
-use holdfast_types::{Duration, LOST_BLOCK, Lsn, ReplicaRef, SnapshotAnswer, SnapshotOp, Time, Version};
+use holdfast_types::{
+    BlockContent, BlockIndex, Duration, LOST_BLOCK, Lsn, ReplicaRef, SnapshotAnswer, SnapshotOp, Time, Version,
+};
 
 /// Time after which an unanswered request is sent again.
 const RESEND_AFTER: Duration = Duration::from_secs(2);
@@ -44,8 +48,8 @@ pub(super) enum Supply {
     Nowhere,
     /// A copy that may have the version did not answer.
     Unknown,
-    /// The copy holds other intact data, with this checksum, and was left unchanged.
-    Differs(u32),
+    /// The copy holds other intact data or none, and was left unchanged.
+    Differs(BlockContent),
 }
 
 /// The use of a copy's list of versions.
@@ -63,6 +67,8 @@ pub(super) struct VersionSync {
     own: ReplicaRef,
     /// The in-sync set S.
     set: Vec<ReplicaRef>,
+    /// Number of copies that are a majority of S. A copy that falls silent does not lower it.
+    majority: usize,
     targets: Vec<ReplicaRef>,
     /// The copies that have yet to list their versions. The last one is doing so.
     listers: Vec<(ReplicaRef, Pass)>,
@@ -75,6 +81,12 @@ pub(super) struct VersionSync {
     /// The store's count of moved versions when the listing began. The listing restarts if the count changes.
     moves: Option<u64>,
     group: Vec<Version>,
+    /// The copies that a check has yet to poll about `group`. The last one is being polled.
+    unpolled: Vec<ReplicaRef>,
+    /// The versions of `group` that each polled copy lacks. The lister counts as polled.
+    polled: BTreeMap<ReplicaRef, BTreeSet<Version>>,
+    /// The versions that a copy lists but cannot read, and that no source has supplied.
+    unrepaired: BTreeMap<(ReplicaRef, BlockIndex), Vec<Version>>,
     /// The copies that have not been compared with `group` yet. The last one is being compared.
     waiting: Vec<ReplicaRef>,
     /// The versions that the copy being compared lacks.
@@ -113,6 +125,7 @@ impl VersionSync {
         Self {
             own: owner.own,
             set: owner.set.clone(),
+            majority: owner.set.len() / 2 + 1,
             listers: [Pass::Compare, Pass::Verify]
                 .into_iter()
                 .flat_map(|pass| copies.clone().map(move |copy| (copy, pass)))
@@ -123,6 +136,9 @@ impl VersionSync {
             next: 0,
             moves: None,
             group: Vec::new(),
+            unpolled: Vec::new(),
+            polled: BTreeMap::new(),
+            unrepaired: BTreeMap::new(),
             waiting: Vec::new(),
             lacking: Vec::new(),
             sources: Vec::new(),
@@ -207,10 +223,27 @@ impl VersionSync {
                 let is_verifying = self.verifies();
                 let must_check =
                     |target: &ReplicaRef| if is_verifying { target == copy } else { target != copy };
-                self.waiting = self.targets.iter().copied().filter(must_check).collect();
+                let checkers = self.targets.iter().copied().filter(must_check).collect();
+                if self.compares_for_check() {
+                    self.unpolled = checkers;
+                    self.polled = BTreeMap::from([(*copy, BTreeSet::new())]);
+                } else {
+                    self.waiting = checkers;
+                }
+
                 self.group = versions.clone();
                 self.next = *next;
                 self.compare_next(now + pause);
+            }
+            (SnapshotOp::Missing { .. }, SnapshotAnswer::Versions { versions, .. })
+                if !self.unpolled.is_empty() =>
+            {
+                self.unpolled.pop();
+                self.polled.insert(*copy, versions.iter().copied().collect());
+                if !versions.is_empty() {
+                    self.waiting.push(*copy);
+                }
+                self.compare_next(now);
             }
             (SnapshotOp::Missing { .. }, SnapshotAnswer::Versions { versions, .. }) => {
                 self.lacking = versions.clone();
@@ -220,8 +253,7 @@ impl VersionSync {
                 self.sources.sort_by_key(|source| *source == self.own);
 
                 // When a check compares copies, first ask the copy itself. It may hold other data in the version's place.
-                let is_check = self.base.is_none();
-                if is_check && !self.verifies() {
+                if self.compares_for_check() {
                     self.sources.push(*copy);
                 }
                 self.fetch_next(now);
@@ -252,8 +284,22 @@ impl VersionSync {
         matches!(self.listers.last(), Some((_, Pass::Verify)))
     }
 
+    fn compares_for_check(&self) -> bool {
+        self.base.is_none() && !self.verifies()
+    }
+
+    /// Returns true if there is evidence that the copy should hold a version which it does not have (N10).
+    fn may_supply(&self, copy: ReplicaRef, version: &Version) -> bool {
+        if !self.compares_for_check() {
+            return true;
+        }
+        let holders = self.polled.values().filter(|lacking| !lacking.contains(version)).count();
+        let mut damaged = self.unrepaired.get(&(copy, version.block)).into_iter().flatten();
+        holders >= self.majority || damaged.any(|own| own.covers(version.last))
+    }
+
     fn compare_next(&mut self, at: Time) {
-        match (self.waiting.last(), self.listers.last()) {
+        match (self.unpolled.last().or(self.waiting.last()), self.listers.last()) {
             (Some(copy), _) => self.ask(
                 at,
                 *copy,
@@ -285,6 +331,11 @@ impl VersionSync {
             let data = vec![Bytes::from_static(&LOST_BLOCK); versions.len()];
             return self.ask(now, copy, SnapshotOp::Install { versions, data });
         }
+        if self.verifies() {
+            for version in &versions {
+                self.unrepaired.entry((copy, version.block)).or_default().push(*version);
+            }
+        }
         self.findings.extend(versions.into_iter().map(|version| Finding { copy, version, supply }));
         self.waiting.pop();
         self.compare_next(now);
@@ -294,15 +345,20 @@ impl VersionSync {
         let Some(&copy) = self.waiting.last().filter(|_| versions.len() == data.len()) else { return };
 
         let all = versions.iter().copied().zip(data.iter().cloned());
-        let (intact, mut unreadable): (Vec<_>, Vec<_>) =
+        let (mut intact, mut unreadable): (Vec<_>, Vec<_>) =
             all.partition(|(version, data)| block_checksum(data) == version.checksum);
         let different = unreadable.extract_if(.., |(_, data)| source == copy && data[..] != LOST_BLOCK);
         self.findings.extend(different.map(|(version, data)| Finding {
             copy,
             version,
-            supply: Supply::Differs(block_checksum(&data)),
+            supply: Supply::Differs(BlockContent::Good(block_checksum(&data))),
         }));
         self.lacking = unreadable.into_iter().map(|(version, _)| version).collect();
+
+        let is_disputed = |(version, _): &mut (Version, Bytes)| source != copy && !self.may_supply(copy, version);
+        let disputed: Vec<_> = intact.extract_if(.., is_disputed).collect();
+        let supply = Supply::Differs(BlockContent::Absent);
+        self.findings.extend(disputed.into_iter().map(|(version, _)| Finding { copy, version, supply }));
 
         let (versions, data): (Vec<Version>, Vec<Bytes>) = intact.into_iter().unzip();
         if versions.is_empty() || source == copy {
@@ -333,8 +389,9 @@ impl VersionSync {
             _ if self.base.is_some() => {}
             _ => {
                 self.findings.retain(|finding| finding.copy != copy);
-                self.targets.retain(|target| *target != copy);
-                self.waiting.pop();
+                for copies in [&mut self.targets, &mut self.unpolled, &mut self.waiting] {
+                    copies.retain(|other| *other != copy);
+                }
                 self.compare_next(now);
             }
         }

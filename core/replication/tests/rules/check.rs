@@ -1,6 +1,7 @@
 //! Tests the pacing and the verdicts of checks.
 
 use crate::script::*;
+use holdfast_checksum::block_checksum;
 use holdfast_replication::{Body, CheckScope, Owner, OwnerOutput, ReplicationEvent, Verdict};
 use holdfast_types::*;
 
@@ -278,4 +279,114 @@ fn a_damaged_version_is_not_called_unreadable_while_other_copies_are_out_of_reac
 
     assert_eq!((script.checks[0].differing, script.checks[0].has_unreadable_block()), (1, None));
     assert!(!script.events.iter().any(|event| matches!(event, ReplicationEvent::Unreadable { .. })));
+}
+
+/// A copy's state of the one version that a test has.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Held {
+    Intact,
+    /// The copy lists the version with this checksum, but cannot read it.
+    Damaged(u32),
+    Nothing,
+    Silent,
+}
+
+const CONTENT: [u8; BLOCK_BYTES] = [7; BLOCK_BYTES];
+
+/// Answers a request as a store would that has at most one version. Returns `None` for a silent copy.
+fn answer_about_version(held: &mut Held, op: SnapshotOp) -> Option<SnapshotAnswer> {
+    let checksum = match *held {
+        Held::Intact => Some(block_checksum(&CONTENT)),
+        Held::Damaged(checksum) => Some(checksum),
+        Held::Nothing => None,
+        Held::Silent => return None,
+    };
+    let snapshot = SnapshotNumber(1);
+    let own = checksum.map(|checksum| Version { block: BlockIndex(7), first: snapshot, last: snapshot, checksum });
+
+    Some(match op {
+        SnapshotOp::List { from, .. } => {
+            SnapshotAnswer::Listed { versions: own.filter(|_| from == 0).into_iter().collect(), next: 1, moves: 0 }
+        }
+        SnapshotOp::Missing { mut versions, .. } => {
+            versions.retain(|version| *held != Held::Intact || Some(*version) != own);
+            SnapshotAnswer::Versions { versions, data: Vec::new() }
+        }
+        SnapshotOp::Fetch { versions } => {
+            let block: &'static [u8] = if *held == Held::Intact { &CONTENT } else { &LOST_BLOCK };
+            SnapshotAnswer::Versions { data: vec![block.into(); versions.len()], versions }
+        }
+        SnapshotOp::Install { .. } => {
+            *held = Held::Intact;
+            SnapshotAnswer::Installed
+        }
+        other => panic!("a check does not send {other:?}"),
+    })
+}
+
+/// Checks a segment that has a copy for each entry of `held`. The first is the owner's.
+fn check_version(held: &mut [Held]) -> Verdict {
+    let hosts: Vec<u16> = (1..=held.len() as u16).collect();
+    let mut script = Setting::new(&hosts, &hosts).active();
+    let mut request = write(1, 1);
+    request.generation = Generation::new(1, SnapshotNumber(1));
+    script.request(request);
+
+    // The copies have one extent, in which they agree.
+    script.call(|owner, now, out| owner.start_check(now, Duration::ZERO, CheckScope::Listed, out));
+    while script.checks.is_empty() {
+        for (host, held) in hosts.iter().zip(&mut *held) {
+            let received = std::mem::take(&mut script.fakes.get_mut(host).expect("it is a member").received);
+            for body in received {
+                let reply = match body {
+                    Body::ListExtents { number } => {
+                        Some(Body::ExtentsReply { number, extents: vec![ExtentIndex(0)] })
+                    }
+                    Body::Digest { number, .. } => Some(Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() }),
+                    Body::Snapshot { number, op } => {
+                        answer_about_version(held, op).map(|answer| Body::SnapshotReply { number, answer })
+                    }
+                    _ => None,
+                };
+                reply.into_iter().for_each(|reply| script.reply_from(*host, reply));
+            }
+        }
+        script.advance(milliseconds(50));
+    }
+    script.checks[0].verdict.clone()
+}
+
+#[test]
+fn a_check_copies_a_version_only_if_most_copies_hold_it_or_the_copy_itself_lists_it() {
+    use Held::{Damaged, Intact, Nothing, Silent};
+    let damaged = Damaged(block_checksum(&CONTENT));
+
+    for before in [
+        &[Intact, Nothing, Nothing][..],
+        &[Nothing, Nothing, Intact],
+        &[Intact, Nothing],
+        &[Nothing, Intact],
+        &[Intact, Nothing, Silent],
+        &[Intact, Intact, Nothing, Nothing],
+    ] {
+        let mut held = before.to_vec();
+        assert_eq!((check_version(&mut held), &held[..]), (Verdict::InDoubt, before));
+    }
+
+    for before in [
+        &[Intact, Intact, Nothing][..],
+        &[Nothing, Intact, Intact],
+        &[Intact, damaged],
+        &[damaged, damaged, Intact],
+        &[Nothing, damaged, Intact],
+        // The checksum of the version is lost too.
+        &[Intact, Damaged(0)],
+    ] {
+        let mut held = before.to_vec();
+        assert_eq!(check_version(&mut held), Verdict::Equal, "{before:?}");
+        assert_eq!(held, vec![Intact; before.len()], "{before:?}");
+    }
+
+    // Copies that all list a version, but cannot read it, do not differ.
+    assert_eq!(check_version(&mut [damaged, damaged]), Verdict::Equal);
 }
