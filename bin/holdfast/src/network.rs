@@ -1,6 +1,7 @@
 //! `holdfast network`.
 
 mod check;
+mod user;
 
 use crate::failure::Failure;
 use crate::global::Context;
@@ -10,7 +11,8 @@ use clap::{ArgGroup, Args, Subcommand};
 use holdfast_api::networks::{
     self, ADD_NETWORK, AddNetwork, CHANGE_NETWORK, ChangeNetwork, DELETE_NETWORK, NETWORK, NETWORKS,
 };
-use holdfast_settings::VlanSet;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_settings::{USER_NETWORK, VlanSet};
 
 /// Manage networks for virtual machines
 #[derive(Subcommand)]
@@ -43,18 +45,21 @@ yourself and use --bridge, or use a VLAN on it.")]
   holdfast network ls
   holdfast --json network ls | jq -r '.[].name'")]
     Ls,
-    /// Change a network's bridge, uplink or VLANs
+    /// Change a network's bridge, uplink or VLANs, or what guests reach from the built-in network
     #[command(after_help = "Examples:
   holdfast network set dmz --vlan 21
   holdfast network set lan --bridge br1 --untagged
   holdfast network set edge --trunk 10,20-39 --force
+  holdfast network set user --add-ranges 10.20.0.0/16
+  holdfast network set user --narrow web,db
 
-The command refuses while virtual machines run on the network. With --force their ports move at
-once, and a guest is cut off if its host lacks the new bridge or device.")]
+The command refuses another device or VLAN while virtual machines run on the network. With --force
+their ports move at once, and a guest is cut off if its host lacks the new bridge or device.")]
     Set(Set),
     /// Show a network, the hosts on which it is available, and why it is unavailable on the others
     #[command(after_help = "Examples:
   holdfast network show dmz
+  holdfast network show user
   holdfast --json network show dmz | jq .missing")]
     Show {
         /// Network name
@@ -112,13 +117,30 @@ pub struct Set {
     /// Show what would happen, without changing anything
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    reach: user::ReachFlags,
 }
 
 impl Set {
     fn run(self, context: &Context) -> Result<(), Failure> {
-        let Set { name, bridge, uplink, vlan, trunk, untagged, force, dry_run } = self;
+        let Set { name, bridge, uplink, vlan, trunk, untagged, force, dry_run, reach } = self;
         let vlan = vlan.or(untagged.then_some(0));
         let request = ChangeNetwork { bridge, uplink, vlan, trunk: trunk.map(String::from), force };
+        let reach = reach.into_request();
+
+        let is_built_in = name == USER_NETWORK;
+        if is_built_in && request != ChangeNetwork::default() {
+            let error = ApiError::new(ErrorKind::Invalid, "the built-in network has no device and no VLAN");
+            return Err(error.hint("`holdfast network add` adds a network that has them").into());
+        }
+        if is_built_in {
+            return user::set(context, &reach, dry_run);
+        }
+        if reach != Default::default() {
+            let error = ApiError::new(ErrorKind::Invalid, "only the built-in network `user` limits what guests reach");
+            return Err(error.hint(format!("filter the traffic of network {name} at its router")).into());
+        }
+
         let network = context.dry_run(dry_run).send(&CHANGE_NETWORK, &name, &request)?;
 
         let device = network.device();
@@ -166,6 +188,7 @@ impl Network {
                 output::table(["NETWORK", "DEVICE", "HOSTS", "VMS"], all.iter().map(row).collect(), empty)
             }
 
+            Network::Show { name } if name == USER_NETWORK => user::show(context),
             Network::Show { name } => {
                 let network = context.ask(&NETWORK, &name)?;
                 if context.json() {

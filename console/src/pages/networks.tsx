@@ -1,10 +1,12 @@
 // The list of networks with the network check, and the page of a network with its VMs.
-import { ActionMenu, Creations } from "../shared/action.js";
+import { userNetworkActions } from "../actions/networks.js";
+import { ActionButtons, ActionMenu, Creations } from "../shared/action.js";
+import { useAnswer } from "../shared/answer.js";
 import { count } from "../shared/format.js";
-import { Age, HostLink, NotFound, State, Text } from "../shared/parts.js";
+import { Age, Facts, HostLink, NotFound, Section, State, Text } from "../shared/parts.js";
 import { all, hostName, one } from "../shared/store.js";
 import { Table } from "../shared/table.js";
-import type { Network } from "../shared/types.js";
+import type { Network, UserNetwork } from "../shared/types.js";
 import { NetworkChecks } from "./network-check.js";
 import { Card, Notice, ObjectPage } from "./object.js";
 import { UsedBy } from "./vm-list.js";
@@ -12,6 +14,20 @@ import { UsedBy } from "./vm-list.js";
 const vlan = (network: Network) => (network.trunk ? `trunk ${network.trunk}` : String(network.vlan ?? "untagged"));
 const state = ({ hosts, missing }: Network) =>
   missing.length ? <State of="warning">missing on {count(missing.length, "host")}</State> : <State of="ok">on {count(hosts.length, "host")}</State>;
+
+function BuiltInNetwork() {
+  const network = useAnswer<UserNetwork>("/user-network").is;
+  if (!network) return null;
+  return (
+    <Section title="Built-in network user" tools={<ActionButtons of={userNetworkActions} it={network} />}>
+      <Facts of={[
+        ["Guests reach", "public addresses, and DNS at their host's name servers"],
+        ["Private ranges", network.ranges.join(", ") || "none"],
+        ["Wide reach of version 0.2", network.wide_vms.join(", ") || undefined],
+      ]} />
+    </Section>
+  );
+}
 
 export const Networks = () => (
   <>
@@ -25,6 +41,7 @@ export const Networks = () => (
         { title: "VLAN", by: vlan, wide: true },
         { title: "VMs", by: (network) => network.vms.length, right: true },
       ]} />
+    <BuiltInNetwork />
     <NetworkChecks />
   </>
 );

@@ -102,6 +102,7 @@ pub use limits::*;
 pub use map::ClusterMap;
 pub use networks::command::*;
 pub use networks::record::{MAX_DEVICE_BYTES, Network, NetworkChange, NetworkDevice, USER_NETWORK};
+pub use networks::user::{UserNetwork, UserNetworkChange};
 pub use placement::book::{BoundRule, RuleBook, RuleMember};
 pub use placement::command::PlacementCommand;
 pub use placement::contradictions::RuleFault;

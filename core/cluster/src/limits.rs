@@ -91,6 +91,8 @@ pub const MAX_RULES_PER_TAG: usize = 8;
 pub const MAX_IMAGES: usize = 1024;
 /// Maximum number of VM networks in a cluster.
 pub const MAX_NETWORKS: usize = 1024;
+/// Maximum number of private ranges that guests reach from the built-in network.
+pub const MAX_USER_RANGES: usize = 64;
 /// Maximum number of tasks in progress.
 pub const MAX_TASKS: usize = 256;
 /// Number of ended tasks that the map retains.

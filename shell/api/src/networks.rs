@@ -97,6 +97,41 @@ pub struct ChangeNetwork {
     pub force: bool,
 }
 
+/// The built-in network `user`. Its guests reach public addresses, DNS at their host's name servers, and these ranges.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UserNetwork {
+    /// The private ranges that guests reach, such as `10.20.0.0/16`. The subnets of the hosts stay closed.
+    pub ranges: Vec<String>,
+    /// The virtual machines that have kept the wide reach of version 0.2: all private ranges outside the subnets of the
+    /// hosts, and all ports of the name servers.
+    pub wide_vms: Vec<String>,
+}
+
+/// A change of the built-in network. Omitted fields stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ChangeUserNetwork {
+    /// The private ranges that replace the present ones. A single address is a range too.
+    pub ranges: Option<Vec<String>>,
+    /// Ranges to add.
+    pub add_ranges: Vec<String>,
+    /// Ranges to remove.
+    pub remove_ranges: Vec<String>,
+    /// The virtual machines that lose the wide reach, for good.
+    pub narrow: Vec<String>,
+    /// True if all virtual machines lose it, including those in the recycle bin.
+    pub narrow_all: bool,
+}
+
+pub const USER_NETWORK: Endpoint<(), Empty, Empty, UserNetwork> =
+    Endpoint::get("/v1/user-network", "Show what guests reach from the built-in network");
+pub const CHANGE_USER_NETWORK: Endpoint<(), Empty, ChangeUserNetwork, UserNetwork> =
+    Endpoint::patch("/v1/user-network", Role::Admin, "Change what guests reach from the built-in network")
+        .dry_run()
+        .dangerous(&[Danger::disruptive(
+            "All guests on the network `user` lose their connections to private ranges that are not listed.",
+        )
+        .when("narrow_all")]);
 pub const NETWORKS: Endpoint<(), ListQuery, Empty, List<Network>> =
     Endpoint::get("/v1/networks", "List networks, sorted by name");
 pub const NETWORK: Endpoint<String, Empty, Empty, Network> =

@@ -3,11 +3,14 @@
 //! A lock orders all changes. Surveys run outside it, so a hanging Open vSwitch does not hold up other bridges.
 
 use crate::filter::{Drops, Filters, Tables};
+use crate::name_servers::{DnsFilter, DnsLimit};
+use crate::notifications::Notifications;
 use crate::ports::{self, Relay};
 use crate::survey::{Survey, Unusable};
 use crate::{links, ovs, uplinks};
 use holdfast_settings::{Port, Vlans};
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify, watch};
@@ -55,6 +58,9 @@ pub struct Bridges {
     drops: watch::Sender<BTreeMap<String, Drops>>,
     /// Signals that a port has left its bridge, which may still have a record of it.
     departure: Notify,
+    dns: Mutex<DnsFilter>,
+    /// Signals that the kernel has taken a filter, so that this host has nftables and the right to use it.
+    has_filters: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -118,7 +124,33 @@ impl Bridges {
         if has_moved {
             self.departure.notify_one();
         }
-        state.repair(name, &survey).await
+        state.repair(name, &survey).await.inspect(|()| self.has_filters.notify_one())
+    }
+
+    /// Limits guests on the built-in network to DNS at some servers. After an error, they may reach any port there.
+    pub async fn limit_to_dns(&self, limit: DnsLimit) -> io::Result<()> {
+        self.dns.lock().await.keep(limit).await.inspect(|()| self.has_filters.notify_one())
+    }
+
+    /// Loads the filters again as soon as another program has changed them. Returns only if the kernel cannot tell that.
+    pub async fn guard_filters(&self) -> io::Result<Infallible> {
+        self.has_filters.notified().await;
+        let notifications = Notifications::open()?;
+        loop {
+            // The next reconciliation tries again, and reports the error.
+            let _ = tokio::join!(self.restore_port_filters(), async { self.dns.lock().await.restore().await });
+            notifications.changed().await?;
+        }
+    }
+
+    async fn restore_port_filters(&self) -> io::Result<()> {
+        let mut state = self.state.lock().await;
+        if state.filters.is_empty() {
+            return Ok(());
+        }
+        let (tables, links) = tokio::try_join!(Tables::list(), links::all())?;
+        state.filters.restore(&tables, &links).await;
+        Ok(())
     }
 
     /// Takes over a port that an earlier daemon connected, without interrupting it.
@@ -203,7 +235,11 @@ impl Bridges {
             }
         }
 
-        if let Err(error) = self.state.lock().await.remove_stale_records(&survey, needed).await {
+        let mut state = self.state.lock().await;
+        if !state.filters.is_empty() {
+            self.has_filters.notify_one();
+        }
+        if let Err(error) = state.remove_stale_records(&survey, needed).await {
             tracing::warn!(%error, "cannot remove an old port from Open vSwitch");
         }
         Ok(status_of(needed, missing, &survey))

@@ -10,13 +10,16 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;
 
-const TABLE_PREFIX: &str = "holdfast-";
+pub(crate) const TABLE_PREFIX: &str = "holdfast-";
 /// The text that ends each rule in a script. It occurs nowhere else in a script.
 const RULE_END: &str = " ;\n";
 /// The EtherTypes of VLAN tags: IEEE 802.1Q, IEEE 802.1ad, and the vendors' forerunners of the latter.
 const TAGS: &str = "{ 0x8100, 0x88a8, 0x9100, 0x9200 }";
 /// Allowance on top of a rate. A frame with segmentation offload has up to 64 KiB, and must fit.
 const BURST_BYTES: u32 = 128 << 10;
+
+/// Number of tables in one transaction. Their scripts safely fit into the kernel's limit for a program's arguments.
+const TABLES_PER_LOAD: usize = 32;
 
 /// The numbers of dropped frames, by the name of the rule. A rule that an allowance disables has that allowance's name.
 pub type Drops = BTreeMap<String, u64>;
@@ -33,12 +36,29 @@ pub(crate) struct Filters {
 impl Filters {
     /// Replaces a device's chains in one transaction.
     pub(crate) async fn load(&mut self, device: &str, chains: String) -> io::Result<()> {
-        self.forget(device);
-        let table = format!("table netdev {TABLE_PREFIX}{device}");
-        run("nft", &[&format!("add {table}\ndelete {table}\n{table} {{\n{chains}}}\n")]).await?;
-        self.loaded.insert(device.into(), chains);
-        self.counted.remove(device);
+        self.load_together(&[(device.into(), chains)]).await
+    }
+
+    /// Replaces the chains of several devices in one transaction.
+    async fn load_together(&mut self, all: &[(String, String)]) -> io::Result<()> {
+        // Each script is an argument of its own, because the kernel limits the length of one.
+        let mut scripts = Vec::new();
+        for (device, chains) in all {
+            self.forget(device);
+            let table = format!("table netdev {TABLE_PREFIX}{device}");
+            scripts.push(format!("add {table}\ndelete {table}\n{table} {{\n{chains}}}\n"));
+        }
+        run("nft", &scripts.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+
+        for (device, chains) in all {
+            self.loaded.insert(device.clone(), chains.clone());
+            self.counted.remove(device);
+        }
         Ok(())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.loaded.is_empty()
     }
 
     /// Loads a device's chains unless they are loaded.
@@ -53,16 +73,20 @@ impl Filters {
 
     /// Loads each table again that has lost or gained rules, and deletes the tables of devices that are gone.
     pub(crate) async fn restore(&mut self, tables: &Tables, links: &[Link]) {
-        for device in tables.0.keys() {
-            if links.iter().all(|link| link.name != *device) {
-                self.remove(device).await;
-            }
+        let exists = |device: &String| links.iter().any(|link| link.name == *device);
+        self.loaded.retain(|device, _| exists(device));
+
+        let is_damaged = |(device, chains): &(String, String)| {
+            tables.0.get(device).map(|table| table.rules) != Some(chains.matches(RULE_END).count())
+        };
+        let damaged: Vec<_> = self.loaded.clone().into_iter().filter(is_damaged).collect();
+        for some in damaged.chunks(TABLES_PER_LOAD) {
+            // The repair of each device tries again, and reports the error.
+            let _ = self.load_together(some).await;
         }
-        for (device, chains) in self.loaded.clone() {
-            if tables.0.get(&device).map(|table| table.rules) != Some(chains.matches(RULE_END).count()) {
-                // The device's repair tries again, and reports the error.
-                let _ = self.load(&device, chains).await;
-            }
+
+        for device in tables.0.keys().filter(|device| !exists(device)) {
+            self.remove(device).await;
         }
     }
 

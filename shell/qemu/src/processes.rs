@@ -6,11 +6,12 @@
 
 use crate::process::Process;
 use crate::process_dir::{ProcessDir, blocking, process_ids, read_last_error};
+use crate::reach::{Filters, Reach};
 use crate::{DiskSockets, Hypervisor, spawn, system::SystemProcess, taps, tpm, unit, variables};
 use holdfast_bridges::Bridges;
 use holdfast_vm::{AddressFilter, ExitReason, Launch, LaunchInterface, Lifecycle, uuid_text};
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -60,14 +61,15 @@ pub struct Processes {
     sockets: Arc<DiskSockets>,
     bridges: Arc<Bridges>,
     known: Mutex<BTreeMap<u64, Arc<Process>>>,
-    filters: Mutex<Filters>,
+    filters: Mutex<FilterState>,
+    /// The last error of the limit to DNS. The lock orders the changes of that limit.
+    dns_error: tokio::sync::Mutex<Option<String>>,
 }
 
 #[derive(Debug)]
-struct Filters {
-    wanted: Arc<AddressFilter>,
-    /// The resolver configuration whose name servers `wanted` lets through.
-    resolv_conf: String,
+struct FilterState {
+    reach: Arc<Reach>,
+    wide_processes: BTreeSet<u64>,
     /// The filter of each process's unit. It is unknown for an adopted process.
     applied: BTreeMap<u64, Arc<AddressFilter>>,
 }
@@ -83,19 +85,40 @@ impl Processes {
     ) -> io::Result<Self> {
         // The process directories may be world-writable, so their parent must be private.
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        let filters = Mutex::new(Filters {
-            wanted: Arc::new(AddressFilter::closed()),
-            resolv_conf: String::new(),
+        let filters = Mutex::new(FilterState {
+            reach: Arc::new(Reach::closed()),
+            wide_processes: BTreeSet::new(),
             applied: BTreeMap::new(),
         });
-        Ok(Self { dir, host: Mutex::new(host.into()), sockets, bridges, known: Mutex::default(), filters })
+        let host = Mutex::new(host.into());
+        Ok(Self { dir, host, sockets, bridges, known: Mutex::default(), filters, dns_error: Default::default() })
     }
 
-    /// Sets the address filter and the name servers for new processes. Before the first call, they can reach no address.
-    pub fn set_filter(&self, filter: AddressFilter, resolv_conf: String) {
-        let mut filters = self.filters.lock();
-        filters.wanted = Arc::new(filter);
-        filters.resolv_conf = resolv_conf;
+    /// Sets the addresses and the name servers for new processes. Before the first call, they can reach no address.
+    pub fn set_reach(&self, reach: Reach) {
+        self.filters.lock().reach = Arc::new(reach);
+    }
+
+    /// Names the processes that have the wide reach, including those that are about to start.
+    pub fn set_wide_processes(&self, processes: BTreeSet<u64>) {
+        self.filters.lock().wide_processes = processes;
+    }
+
+    /// Brings the limit to DNS up to date, and returns the address filters that go with it.
+    async fn current_filters(&self) -> Filters {
+        let mut last_error = self.dns_error.lock().await;
+        let reach = Arc::clone(&self.filters.lock().reach);
+        let wide_processes = self.filters.lock().wide_processes.clone();
+        let Some(limit) = reach.dns_limit(&wide_processes).filter(|_| self.host().guards_loopback) else {
+            return reach.filters(wide_processes, false);
+        };
+
+        let error = self.bridges.limit_to_dns(limit).await.err().map(|error| error.to_string());
+        if let Some(error) = error.as_ref().filter(|_| error != *last_error) {
+            tracing::warn!(%error, "without nftables, guests on the network `user` reach no private name server");
+        }
+        *last_error = error;
+        reach.filters(wide_processes, last_error.is_none())
     }
 
     /// Gives the current name servers and address filter to the running processes. The next call retries any failure.
@@ -103,13 +126,20 @@ impl Processes {
         if !self.host().guards_loopback {
             return;
         }
-        let resolv_conf = self.filters.lock().resolv_conf.clone();
+        let resolv_conf = self.filters.lock().reach.resolv_conf.clone();
         if let Err(error) = blocking(move || unit::prepare_root(&resolv_conf)).await {
             tracing::warn!(%error, "cannot update the name servers of VMs");
         }
-        let wanted = Arc::clone(&self.filters.lock().wanted);
-        for process in self.all() {
+
+        // List the processes first, because the filters may not know the reach of a later one.
+        let processes = self.all();
+        if processes.is_empty() {
+            return;
+        }
+        let filters = self.current_filters().await;
+        for process in processes {
             let launch = process.launch();
+            let wanted = filters.of(launch.process);
             let has_ended = process.state().borrow().exit_reason().is_some();
             if has_ended || self.filters.lock().applied.get(&launch.process) == Some(&wanted) {
                 continue;
@@ -165,7 +195,7 @@ impl Processes {
         })?;
 
         // Launch QEMU. If that fails, undo all that was prepared for it.
-        let filter = Arc::clone(&self.filters.lock().wanted);
+        let filter = self.current_filters().await.of(number);
         let system = match self.begin(&launch, &folder, &filter).await {
             Ok(system) => system,
             Err(error) => {
@@ -206,7 +236,7 @@ impl Processes {
         self.connect_taps(launch, &launch.interfaces).await.map_err(StartError::Network)?;
         match self.host().systemd {
             true => {
-                let resolv_conf = self.filters.lock().resolv_conf.clone();
+                let resolv_conf = self.filters.lock().reach.resolv_conf.clone();
                 unit::start(launch, folder, filter, resolv_conf).await
             }
             false => {

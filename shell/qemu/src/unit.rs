@@ -42,7 +42,7 @@ const NO_LOOPBACK: &str = "--property=IPAddressDeny=localhost";
 /// The group that may use `/dev/kvm` and `/dev/vhost-net`. udev's package creates it.
 const GROUP: &str = "kvm";
 /// The IDs of the processes' own groups. They lie above the ranges of containers and SSSD (systemd's UIDS-GIDS.md).
-const OWN_GROUPS: Range<u64> = 2_010_000_000..2_110_000_000;
+pub(crate) const OWN_GROUPS: Range<u64> = 2_010_000_000..2_110_000_000;
 /// Time that a guest gets to shut down at host shutdown.
 const SHUTDOWN_SECONDS: u32 = 60;
 const JOB_QUERY_ATTEMPTS: usize = 5;
@@ -182,7 +182,11 @@ pub(crate) fn prepare_root(resolv_conf: &str) -> std::io::Result<()> {
 /// queue to the tap, and so read and forge the guest's frames. The unit's user could own the taps too, but is unknown
 /// before the start.
 pub(crate) fn own_group(launch: &Launch) -> String {
-    (OWN_GROUPS.start + launch.process % (OWN_GROUPS.end - OWN_GROUPS.start)).to_string()
+    group_of(launch.process).to_string()
+}
+
+pub(crate) fn group_of(process: u64) -> u64 {
+    OWN_GROUPS.start + process % (OWN_GROUPS.end - OWN_GROUPS.start)
 }
 
 /// Returns true if the host has [`GROUP`].

@@ -33,7 +33,7 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
         "POST /backup-targets/{target}/adopt", "POST /backup-targets/{target}/restore", "POST /cluster/upgrade/confirm",
     ]),
     ("The simulated hosts have no bridges, no iSCSI initiators and no remote clients.", &[
-        "POST /networks", "PATCH /networks/{network}", "DELETE /networks/{network}",
+        "POST /networks", "PATCH /networks/{network}", "DELETE /networks/{network}", "PATCH /user-network",
         "PUT /chap", "DELETE /chap", "PATCH /volumes/{volume}/clients", "DELETE /volumes/{volume}/reservations",
         "POST /uploads", "PUT /uploads/{upload}", "POST /uploads/{upload}/finish", "DELETE /uploads/{upload}",
     ]),

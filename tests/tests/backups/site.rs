@@ -45,6 +45,7 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
 
     run("network add office --bridge absent0 --vlan 21");
     run("network add dmz --bridge absent1");
+    run("network set user --ranges 198.18.7.0/24");
     run("alarm target add ops --chat http://127.0.0.1:9/hooks/top-secret");
 
     run("vm create tiny fw --memory 128M --network office --network dmz");
@@ -169,6 +170,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert_eq!([0, 1].map(|at| &interfaces[at]["network"]), ["office", "user"]);
     assert_eq!(interfaces[0]["mac"], firewall["interfaces"][0]["mac"]);
     assert_eq!(new.request(1, "GET", "/v1/networks/office").expect("the network")["vlan"], 21);
+    assert_eq!(new.json(1, &["network", "show", "user"]), json!({ "ranges": ["198.18.7.0/24"], "wide_vms": [] }));
     assert!(new.run(1, "volume snapshot ls demo").contains("300d"));
 
     new.run(1, "vm rm app1 --now --yes");

@@ -1,7 +1,7 @@
 //! Tests which frames pass the ports of each kind of bridge. The test plays both the guest and the physical switch, each
 //! at the far end of a tap.
 
-use holdfast_bridges::{BridgeStatus, Bridges, HostNetwork};
+use holdfast_bridges::{BridgeStatus, Bridges, DnsLimit, HostNetwork};
 use holdfast_settings::{Allowance, Port, PortSettings, Vlans};
 use holdfast_tests::guest::in_debian_kernel;
 use holdfast_tests::namespaces::isolated;
@@ -9,9 +9,10 @@ use holdfast_tests::ovs::OpenVswitch;
 use holdfast_tests::process::Signal;
 use holdfast_tests::tap::Tap;
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::{succeed, until};
+use holdfast_tests::{run, succeed, until};
 use std::net::UdpSocket;
-use std::time::Instant;
+use std::process::Command;
+use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
 const TAP: &str = "hft1-0";
@@ -314,6 +315,90 @@ fn a_created_bridge_passes_only_permitted_frames_and_none_to_the_host() {
         assert!(host.offer("br0", None, Vlans::Access(20)).unwrap().contains("is not VLAN-aware"));
         assert!(host.try_connect().is_err());
         host.remove_all();
+    });
+}
+
+/// No reconciliation runs here, so only the kernel's notification can bring the filters back. `HOLDFAST_PORTS` sets the
+/// number of ports for the figure.
+#[test]
+fn filters_return_at_once_after_a_flush_of_the_ruleset() {
+    isolated(|| {
+        let ports: usize = std::env::var("HOLDFAST_PORTS").map_or(2, |text| text.parse().unwrap());
+        let mut host = Host::new();
+        host.check("hfb-1", Some("wire"), Vlans::Untagged);
+        for number in 2..=ports {
+            let port = Port { name: format!("hft{number}-0"), ..host.port.clone() };
+            host.runtime.block_on(host.bridges.connect(&port, None, false)).unwrap();
+        }
+        let listing = || {
+            let mut lines = Vec::from_iter(shell("nft --stateless list ruleset").lines().map(String::from));
+            lines.sort();
+            lines
+        };
+        let whole = listing();
+
+        let Host { runtime, bridges, guest, wire, .. } = &host;
+        let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+        std::thread::scope(|scope| {
+            let _stop = stop;
+            scope.spawn(|| {
+                runtime.block_on(async {
+                    tokio::select! {
+                        ended = bridges.guard_filters() => panic!("{ended:?}"),
+                        _ = stopped => {}
+                    }
+                })
+            });
+
+            // The first round may end before the subscription has begun.
+            for round in 0..6 {
+                // The tap of the guest sends a forged frame each millisecond, until its filter has stopped many in a row.
+                let mut flush = Command::new("nft").arg("flush ruleset").spawn().unwrap();
+                let began = Instant::now();
+                let mut passed = Vec::new();
+                while passed.last().unwrap_or(&began).elapsed() < Duration::from_millis(300) {
+                    assert!(began.elapsed() < LIMIT, "the filter has not returned");
+                    guest.send(&frame(ALL, OTHER, &[], PLAIN));
+                    passed.extend(wire.receive().iter().filter(|it| it.ends_with(MARK)).map(|_| Instant::now()));
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+                assert!(flush.wait().unwrap().success());
+                until("all filters are back", LIMIT, || listing() == whole);
+                if let (1.., [first, .., last]) = (round, &passed[..]) {
+                    println!("figure: with {ports} ports, forged frames passed for {:.0?}", *last - *first);
+                }
+            }
+
+            shell("nft delete chain netdev holdfast-hft1-0 from-guest");
+            until("the chain is back", LIMIT, || listing() == whole);
+        });
+        host.check_frames();
+    });
+}
+
+/// The loopback addresses stand for name servers, and `setpriv` for the processes of VMs.
+#[test]
+fn only_the_groups_of_vms_with_the_narrow_reach_are_limited_to_dns() {
+    isolated(|| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let servers = ["127.0.0.53", "::1"].map(|it| it.parse().unwrap()).into();
+        let limit = DnsLimit { servers, groups: 2_010_000_000..2_110_000_000, exempt: [2_010_000_007].into() };
+        runtime.block_on(Bridges::default().limit_to_dns(limit)).unwrap();
+
+        for (group, address, port, is_sent) in [
+            (2_010_000_000, "127.0.0.53", 53, true),
+            (2_010_000_000, "::1", 53, true),
+            (2_010_000_000, "127.0.0.53", 389, false),
+            (2_109_999_999, "::1", 389, false),
+            (2_010_000_000, "127.0.0.54", 389, true),
+            (2_010_000_007, "127.0.0.53", 389, true),
+            (2_110_000_000, "127.0.0.53", 389, true),
+            (0, "127.0.0.53", 389, true),
+        ] {
+            let send = format!("echo >/dev/udp/{address}/{port}");
+            let sent = run("setpriv", &[&format!("--regid={group}"), "--clear-groups", "bash", "-c", &send]);
+            assert_eq!(sent.is_ok(), is_sent, "group {group} to port {port} of {address}: {sent:?}");
+        }
     });
 }
 

@@ -16,6 +16,9 @@ const GATEWAY_V6: &str = "fec0::2";
 const HOST_V6: &str = "fd77::3";
 /// Addresses in subnets where no host has an address at first.
 const OUTSIDE: [&str; 2] = ["203.0.113.1", "2001:db8::1"];
+/// Private addresses in subnets where no host has an address.
+const PRIVATE: [&str; 2] = ["192.168.7.1", "fd07::1"];
+const DNS_PORT: u16 = 53;
 const API_PORT: u16 = 7402;
 const NBD_PORT: u16 = 10809;
 /// The port of a service that listens on all addresses of the host.
@@ -103,7 +106,7 @@ fn guest_reaches(cluster: &Cluster, (address, port): (&str, u16)) -> bool {
     cluster.type_into("web", 1, &line).contains("has connected")
 }
 
-/// Checks that a guest on the user network reaches the outside and its name server, but neither a host nor the hosts'
+/// Checks that a guest on the user network reaches the outside and DNS at its name server, but neither a host nor the hosts'
 /// subnets. A filter of the VM's systemd unit enforces this. `neighbour` is another machine in such a subnet.
 fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
     let unit = host.unit_of("web");
@@ -118,13 +121,13 @@ fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
     let loopback = namespaces::loopback(host.host);
     let listen = std::thread::spawn(move || {
         namespaces::enter(&loopback);
-        TcpListener::bind(("::", SERVICE_PORT))
+        [SERVICE_PORT, DNS_PORT].map(|port| TcpListener::bind(("::", port)).expect("the port is free"))
     });
-    let _service = listen.join().expect("the host exists").expect("the port is free");
+    let _services = listen.join().expect("the host exists");
 
     // A local route lets the service stand in for another machine, without giving the host an address.
     let [own, other, neighbour, name_server] = [host.host, 1, 52, 53].map(namespaces::address);
-    for address in [OUTSIDE[0], OUTSIDE[1], &neighbour, &name_server] {
+    for address in [OUTSIDE[0], OUTSIDE[1], PRIVATE[0], PRIVATE[1], &neighbour, &name_server] {
         cluster.namespaces().ip(host.host, &["route", "add", "local", address, "dev", "lo"]);
     }
     host.succeed(&[
@@ -133,9 +136,16 @@ fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
         &format!("printf 'nameserver %s\\n' {name_server} {other} >/etc/resolv.conf"),
     ]);
 
-    for address in [OUTSIDE[0], OUTSIDE[1], &name_server] {
-        let target = (address, SERVICE_PORT);
+    for target in [(OUTSIDE[0], SERVICE_PORT), (OUTSIDE[1], SERVICE_PORT), (&name_server, DNS_PORT)] {
         until(&format!("the guest reaches {target:?}"), LIMIT, || guest_reaches(cluster, target));
+    }
+    check_private_ranges_open_only_when_listed(cluster);
+
+    // The listed ranges contain the name server, but it lies in the hosts' subnet.
+    host.succeed(&["nft", "flush ruleset"]);
+    until("the limit to DNS is back", LIMIT, || host.succeed(&["nft", "list ruleset"]).contains(&name_server));
+    if guest_reaches(cluster, (&name_server, SERVICE_PORT)) {
+        fail_run("a guest reached more than DNS at its name server");
     }
 
     cluster.namespaces().ip(1, &["address", "add", "203.0.113.2/24", "dev", "net"]);
@@ -159,6 +169,21 @@ fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
     host.succeed(&["systemctl", "set-property", "--runtime", &unit, "IPAddressDeny="]);
     for target in forbidden {
         until(&format!("an unfiltered guest reaches {target:?}"), LIMIT, || guest_reaches(cluster, target));
+    }
+}
+
+/// Leaves all private ranges listed, which must not open the hosts' subnets.
+fn check_private_ranges_open_only_when_listed(cluster: &Cluster) {
+    let targets = PRIVATE.map(|address| (address, SERVICE_PORT));
+    if let Some(target) = targets.iter().find(|target| guest_reaches(cluster, **target)) {
+        fail_run(format!("a guest reached the private address {target:?}"));
+    }
+
+    let in_subnet = ["network", "set", "user", "--add-ranges", &namespaces::address(52)];
+    assert!(cluster.refused(1, &in_subnet).contains("stays closed"));
+    cluster.run(1, "network set user --ranges 10.0.0.0/8,192.168.0.0/16,fc00::/7");
+    for target in targets {
+        until(&format!("the guest reaches {target:?}"), LIMIT, || guest_reaches(cluster, target));
     }
 }
 

@@ -40,12 +40,13 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
 ];
 
 /// The lists of `set` commands that have no `--add-` and `--remove-` options, with the reason.
-const PLAIN_LISTS: [(&str, &str); 7] = [
+const PLAIN_LISTS: [(&str, &str); 8] = [
     ("boot", "it is an order"),
     ("cdrom", "each position is a drive"),
     ("except", "--add-vms and --remove-vms edit it"),
     ("allow", "it adds"),
     ("deny", "it removes"),
+    ("narrow", "it removes, and nothing adds"),
     ("ssh-key", "`vm cloud-init set` replaces all the data"),
     ("name-servers", "`vm cloud-init set` replaces all the data"),
 ];

@@ -50,6 +50,10 @@ pub(crate) fn raise_format(map: &mut ClusterMap, to: Format) -> (SingleResult, C
         crate::sessions::chap::move_into_table(map);
     }
 
+    if map.format < Format::V0_3 && to >= Format::V0_3 {
+        crate::networks::user::narrow(map, |vm| !vm.spec.uses_user_network());
+    }
+
     map.format = to;
     (SingleResult::Done, Changed::Yes)
 }

@@ -16,6 +16,8 @@ pub enum NetworkCommand {
     Delete { name: String },
     /// Changes a network's device or VLANs (docs/decisions/0173).
     Change { name: String, change: Growing<NetworkChange> },
+    /// Changes what guests reach from the built-in network. Since format 56.
+    ChangeUser(Growing<crate::UserNetworkChange>),
 }
 
 impl NetworkCommand {
@@ -24,6 +26,7 @@ impl NetworkCommand {
             Self::Create(new) if new.last_change != 0 => Handling::once(Format::V0_2),
             Self::Create(..) | Self::Delete { .. } => Handling::once(Format::FIRST),
             Self::Change { .. } => Handling::idempotent(Format::V0_2),
+            Self::ChangeUser(..) => Handling::idempotent(Format::V0_3),
         }
     }
 
@@ -31,6 +34,7 @@ impl NetworkCommand {
         match self {
             Self::Create(new) => networks::create(map, new),
             Self::Change { name, change } => networks::change(map, name, &change),
+            Self::ChangeUser(change) => networks::user::change(map, &change),
             Self::Delete { name } => networks::delete(map, &name),
         }
     }

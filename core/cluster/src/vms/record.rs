@@ -109,6 +109,9 @@ pub struct Vm {
     pub unfinished_import: Option<Growing<crate::UnfinishedImport>>,
     /// The map version at which an import has prepared the guest. A rollback to an earlier snapshot clears it.
     pub prepared: Option<u64>,
+    /// True if the guest reaches only the private ranges of [`crate::UserNetwork`] from the built-in network, and only DNS
+    /// at the name servers. A VM from before format 56 has the wide reach until an admin ends it.
+    pub has_narrow_reach: bool,
 }
 
 /// The first start of a VM that may have run its guest.
@@ -317,6 +320,10 @@ impl VmSpec {
     pub fn sized(cpus: u16, memory_mib: u32) -> Self {
         let settings = VmSettings { cpus, memory: u64::from(memory_mib) << 20, ..VmSettings::default() };
         Self { settings: settings.into(), ..Self::default() }
+    }
+
+    pub fn uses_user_network(&self) -> bool {
+        self.interfaces.iter().any(|interface| !interface.is_bridged())
     }
 
     /// Returns the volumes that belong exclusively to this VM.
@@ -584,6 +591,8 @@ pub struct NewVm {
     pub import_run: Option<Growing<crate::ImportRun>>,
     /// The limits of the disks that have any, by their slots. Since format 55.
     pub disk_limits: alloc::collections::BTreeMap<u8, DiskLimits>,
+    /// True if the VM is the restore of one without [`Vm::has_narrow_reach`]. Since format 56.
+    pub keeps_wide_reach: bool,
 }
 
 impl crate::ClusterMap {
@@ -597,6 +606,10 @@ impl crate::ClusterMap {
 impl NewVm {
     /// Returns the first format that can create this VM.
     pub(crate) fn format(&self) -> crate::Format {
+        if self.keeps_wide_reach {
+            return crate::Format::V0_3;
+        }
+
         // A restored VM keeps its slots, so it may use a later slot with fewer interfaces.
         let interfaces = &self.spec.interfaces;
         let slots = interfaces.iter().map(|it| usize::from(it.slot) + 1).fold(interfaces.len(), usize::max);

@@ -54,6 +54,9 @@ pub struct Blueprint {
     imported_from: Option<(u64, u64)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     start_order: Option<StoredOrder>,
+    /// See [`Vm::has_narrow_reach`].
+    #[serde(default)]
+    has_narrow_reach: bool,
 }
 
 /// A [`StartOrder`], with the histories as texts.
@@ -132,6 +135,7 @@ impl Blueprint {
             labels,
             start_order,
             imported_from,
+            has_narrow_reach,
             // Methods below read these.
             hardware: _,
             upgrades_hardware: _,
@@ -211,6 +215,7 @@ impl Blueprint {
             start_order: StoredOrder::of(start_order),
             labels: Labels::clone(labels),
             imported_from: imported_from.map(|origin| (origin.identity, origin.content)),
+            has_narrow_reach: *has_narrow_reach,
         }
     }
 
@@ -222,6 +227,7 @@ impl Blueprint {
         self.uuid.clone_from(&later.uuid);
         self.history.clone_from(&later.history);
         self.imported_from = later.imported_from;
+        self.has_narrow_reach = later.has_narrow_reach;
         self.interfaces.clone_from(&later.interfaces);
         self.labels.clone_from(&later.labels);
         self.start_order.clone_from(&later.start_order);
@@ -357,7 +363,12 @@ impl Blueprint {
             |disk: &&Disk| !disk.limits.is_unlimited() && map.format >= holdfast_cluster::Format::V0_2;
         let disk_limits = self.disks.iter().filter(has_limits).map(|disk| (disk.slot, disk.limits)).collect();
 
+        // A copy is a new VM. Before format 56, every VM gets the wide reach anyway.
+        let had_wide_reach = !self.has_narrow_reach && spec.uses_user_network();
+        let keeps_wide_reach = had_wide_reach && !is_new && map.format >= holdfast_cluster::Format::V0_3;
+
         let new = NewVm {
+            keeps_wide_reach,
             disk_limits,
             start_order: start_order.unwrap_or_default(),
             name: name.into(),
@@ -420,6 +431,29 @@ mod tests {
             |identity| read.new_vm(&ClusterMap::default(), "a", &[], identity).unwrap().0.start_order;
         assert_eq!(restore(Identity::Original), order);
         assert_eq!(restore(Identity::New), StartOrder { after: [].into(), ..order });
+    }
+
+    #[test]
+    fn a_restored_vm_keeps_its_wide_reach_and_a_copy_does_not_inherit_it() {
+        use holdfast_cluster::Format;
+        let keeps = |stored: &str, identity, format| {
+            let read: Blueprint = serde_json::from_str(stored).unwrap();
+            let map = ClusterMap { format, ..ClusterMap::default() };
+            read.new_vm(&map, "a", &[], identity).unwrap().0.keeps_wide_reach
+        };
+        let earlier = STORED.replace("lan", USER_NETWORK);
+        assert!(keeps(&earlier, Identity::Original, Format::V0_3));
+        assert!(!keeps(&earlier, Identity::New, Format::V0_3));
+        assert!(!keeps(&earlier, Identity::Original, Format::V0_2), "version 0.2 lacks the field");
+        assert!(!keeps(STORED, Identity::Original, Format::V0_3), "this VM was on a bridge");
+
+        let interfaces = vec![Interface { network: USER_NETWORK.into(), ..Interface::default() }.into()];
+        let spec = VmSpec { interfaces, ..VmSpec::default() };
+        for has_narrow_reach in [false, true] {
+            let vm = Vm { spec: spec.clone().into(), has_narrow_reach, ..Vm::default() };
+            let stored = serde_json::to_string(&Blueprint::without_disks(&vm)).unwrap();
+            assert_eq!(keeps(&stored, Identity::Original, Format::V0_3), !has_narrow_reach);
+        }
     }
 
     #[test]

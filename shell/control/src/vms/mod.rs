@@ -8,7 +8,7 @@ pub mod boots;
 pub mod console;
 pub mod deletions;
 pub mod guest_agent;
-mod isolation;
+pub mod isolation;
 pub mod leases;
 pub mod migration;
 pub mod network_definitions;

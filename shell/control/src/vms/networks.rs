@@ -19,6 +19,12 @@ type LoggedDrops = BTreeMap<([u8; 6], String), (u64, Instant)>;
 
 /// Keeps this host's bridges in sync with the cluster map, and reports them to the VM agent.
 pub async fn maintain_bridges(shared: Arc<Shared>, vms: Arc<LocalVms>) -> anyhow::Result<()> {
+    let bridges = vms.bridges();
+    tokio::spawn(async move {
+        let Err(error) = bridges.guard_filters().await;
+        tracing::warn!(%error, "cannot watch nftables; a removed filter returns only with the next regular check");
+    });
+
     // Wait for the latest map, so that no bridges are created for deleted networks.
     shared.wait_for_newest_map().await;
     let mut maps = shared.control.map();

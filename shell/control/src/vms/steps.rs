@@ -107,6 +107,7 @@ async fn start(
         return report(shared, vms, &Step { action, ..step.clone() }).await;
     }
     tracing::info!(vm = vm.name, process = step.process.0, "starting a VM");
+    super::isolation::note_wide_processes(shared, driver);
     let host = driver.agent().features();
     let started = driver.processes.start(launch(map, &host, vm, step.process)).await;
     outcome_of(started.inspect(|process| watch_process(vms, process)))

@@ -33,6 +33,7 @@ mod maintenance;
 mod named;
 mod network_check;
 mod networks;
+mod user_network;
 mod placement;
 mod pools;
 mod preparing;
@@ -93,6 +94,7 @@ pub(crate) fn routes() -> Routes {
         images::routes,
         imports::routes,
         networks::routes,
+        user_network::routes,
         network_check::routes,
         tasks::routes,
         events::routes,

@@ -136,6 +136,7 @@ fn make(map: &mut ClusterMap, new: &NewVm, old: Option<&Vm>) -> Outcome {
         uefi_source,
         imported_from: new.imported_from,
         created: new.created,
+        has_narrow_reach: map.format >= crate::Format::V0_3 && !new.keeps_wide_reach,
         ..Vm::default()
     };
 

@@ -218,3 +218,55 @@ fn a_mac_address_is_taken_on_every_network_of_the_same_vlan() {
     assert!(refused(&mut map, new_vm("ccc", "high")).ends_with("on network low"));
     ok(&mut map, new_vm("ccc", "other"));
 }
+
+fn change_user_network(change: UserNetworkChange) -> Command {
+    Command::Network(NetworkCommand::ChangeUser(change.into()))
+}
+
+/// The names of the VMs differ in length, because `new_vm` derives their UUIDs from it.
+#[test]
+fn only_vms_that_used_the_built_in_network_before_the_upgrade_keep_the_wide_reach() {
+    let wide = |map: &ClusterMap| Vec::from_iter(map.vms_with_wide_reach().map(|vm| vm.name.clone()));
+    let mut map = cluster(1);
+    map.format = Format::V0_2;
+    ok(&mut map, add("lan", "br0", None));
+    for (name, network) in [("a", USER_NETWORK), ("bb", USER_NETWORK), ("ccc", "lan")] {
+        ok(&mut map, new_vm(name, network));
+    }
+
+    // Version 0.2 must compute the same map.
+    assert!(map.vms.values().all(|vm| !vm.has_narrow_reach));
+    assert!(!change_user_network(UserNetworkChange::default()).is_allowed_in(map.format));
+    assert_eq!(wide(&map), ["a", "bb"]);
+
+    ok(&mut map, Command::RaiseFormat { to: Format::V0_3 });
+    ok(&mut map, new_vm("dddd", USER_NETWORK));
+    assert_eq!(wide(&map), ["a", "bb"]);
+
+    let narrowed = [map.vm_named("a").unwrap().id].into();
+    ok(&mut map, change_user_network(UserNetworkChange { narrowed, ..UserNetworkChange::default() }));
+    assert_eq!(wide(&map), ["bb"]);
+
+    // A deleted VM keeps its reach, unless an admin ends that of all VMs meanwhile.
+    let subject = Subject::Vm(map.vm_named("bb").unwrap().id);
+    for (narrows_all, expected) in [(false, &["bb"][..]), (true, &[])] {
+        ok(&mut map, Command::Bin(BinCommand::Add { subject, now: UnixSeconds(9) }));
+        ok(&mut map, change_user_network(UserNetworkChange { narrows_all, ..UserNetworkChange::default() }));
+        let entry = *map.bin.keys().next().unwrap();
+        ok(&mut map, Command::Bin(BinCommand::Restore { entry, name: "bb".into(), identity: None }));
+        assert_eq!(wide(&map), expected);
+    }
+}
+
+#[test]
+fn the_private_ranges_of_the_built_in_network_are_a_bounded_list() {
+    let ranges = |numbers: std::ops::Range<usize>| Vec::from_iter(numbers.map(|it| format!("10.{it}.0.0/16")));
+    let mut map = cluster(1);
+    let all = UserNetworkChange { ranges: Some(ranges(0..MAX_USER_RANGES)), ..UserNetworkChange::default() };
+    ok(&mut map, change_user_network(all));
+
+    let more = UserNetworkChange { add_ranges: ranges(64..65), ..UserNetworkChange::default() };
+    assert!(refused(&mut map, change_user_network(more.clone())).contains("private ranges"));
+    ok(&mut map, change_user_network(UserNetworkChange { remove_ranges: ranges(0..63), ..more }));
+    assert_eq!(map.user_network.ranges, ranges(63..65));
+}

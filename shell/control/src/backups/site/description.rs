@@ -79,6 +79,7 @@ impl Site {
             // `Settings::of` describes these.
             pools: _,
             networks: _,
+            user_network: _,
             takeover_seconds: _,
             rules: _,
             vm_balancing: _,

@@ -14,7 +14,8 @@ use holdfast_alarm::DeliveryMethod;
 use holdfast_api::alarms::AlarmTarget;
 use holdfast_api::networks::AddNetwork;
 use holdfast_cluster::{
-    ClusterMap, Command, DEFAULT_POOL, LoginProvider, NewCredential, PoolCommand, USER_NETWORK, VmCommand,
+    ClusterMap, Command, DEFAULT_POOL, LoginProvider, NetworkCommand, NewCredential, PoolCommand, USER_NETWORK,
+    UserNetworkChange, VmCommand,
 };
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,8 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub(super) struct Settings {
     pub networks: Vec<AddNetwork>,
+    /// The private ranges that guests reach from the built-in network.
+    user_ranges: Vec<String>,
     pools: Vec<Pool>,
     takeover_seconds: Option<u64>,
     placement: Placement,
@@ -88,6 +91,7 @@ impl Settings {
 
         Self {
             networks: map.networks.values().map(|network| definition(network)).collect(),
+            user_ranges: map.user_network.ranges.clone(),
             pools: pools.collect(),
             takeover_seconds: map.takeover_seconds,
             placement: Placement::of(map),
@@ -109,6 +113,7 @@ impl Settings {
     pub fn plan(&self, planner: &mut Planner<'_>) {
         self.placement.plan(planner);
         self.plan_networks(planner);
+        self.plan_user_ranges(planner);
         self.plan_login_providers(planner);
         self.people.plan(planner);
         self.plan_pools(planner);
@@ -155,6 +160,22 @@ impl Settings {
                 planner
                     .warn(format!("Network {old} was separate from {other}, but both become network {new}."));
             }
+        }
+    }
+
+    fn plan_user_ranges(&self, planner: &mut Planner<'_>) {
+        let present = &planner.map.user_network.ranges;
+        if self.user_ranges.iter().all(|range| present.contains(range)) {
+            return;
+        }
+
+        let what = format!("the private ranges {} of network {USER_NETWORK}", some_names(&self.user_ranges));
+        let change = UserNetworkChange { ranges: Some(self.user_ranges.clone()), ..Default::default() };
+        let command = Command::Network(NetworkCommand::ChangeUser(change.into()));
+        if present.is_empty() && command.is_allowed_in(planner.map.format) {
+            planner.set_once(what, command);
+        } else {
+            planner.warn(format!("The site had {what}. `holdfast network set {USER_NETWORK}` adds them here."));
         }
     }
 
