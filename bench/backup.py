@@ -62,6 +62,9 @@ with tempfile.TemporaryDirectory() as work:
     measure("restic restore", restic("restore latest --target out"))
     run(["rm", "-r", "plain", "out"])
     run(holdfast(f"init --name bench --addr {ADDRESS} --disk {work}/host/disk.img:{3 * mib + 1024}M --json"))
+    # Servers use read leases, which are not the default if this machine is a virtual one.
+    with open(f"{work}/host/holdfast.toml", "a") as config:
+        config.write('reads = "lease"\n')
     daemon = subprocess.Popen(holdfast("host run"), stdout=open("log", "w"), stderr=subprocess.STDOUT)
     try:
         deadline = time.monotonic() + 60

@@ -114,6 +114,9 @@ with tempfile.TemporaryDirectory() as work:
     os.remove("copy")
 
     run(holdfast(f"init --name bench --addr {ADDRESS} --disk {work}/host/disk.img:{options.mib * 5 // 4 + 1024}M --json"))
+    # Servers use read leases, which are not the default if this machine is a virtual one.
+    with open(f"{work}/host/holdfast.toml", "a") as config:
+        config.write('reads = "lease"\n')
     daemon = subprocess.Popen(holdfast("host run"), stdout=open("log", "w"), stderr=subprocess.STDOUT)
     try:
         deadline = time.monotonic() + 60

@@ -157,11 +157,12 @@ impl Cluster {
         if disks == Disks::Large {
             sparse.iter().try_for_each(SparseDisk::grow)?;
         }
-        if let Some(shards) = shards {
-            let path = dir.join("holdfast.toml");
-            let rest = std::fs::read_to_string(&path).map_err(BenchError::io(&path))?;
-            std::fs::write(&path, format!("shards = {shards}\n{rest}")).map_err(BenchError::io(&path))?;
-        }
+
+        // Servers use read leases, which are not the default if this machine is a virtual one.
+        let shards = shards.map(|count| format!("shards = {count}\n")).unwrap_or_default();
+        let path = dir.join("holdfast.toml");
+        let rest = std::fs::read_to_string(&path).map_err(BenchError::io(&path))?;
+        std::fs::write(&path, format!("reads = \"lease\"\n{shards}{rest}")).map_err(BenchError::io(&path))?;
 
         let daemon = self.spawn(&dir)?;
         self.hosts.push(Host { dir, daemon, sparse });

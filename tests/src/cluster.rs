@@ -226,6 +226,12 @@ impl Cluster {
         if host == 1 {
             self.init_token = Some(text(&made["token"]["token"]));
         }
+
+        // Servers use read leases, which are not the default on the virtual machines that often run these tests.
+        let config = self.dir(host).join("holdfast.toml");
+        let text = std::fs::read_to_string(&config).expect("the host is set up");
+        std::fs::write(&config, format!("reads = \"lease\"\n{text}")).expect("the file can be written");
+
         if let Some(count) = self.shards.iter().cycle().nth(host - 1) {
             self.set_shards(host, *count);
         }

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::Subcommand;
-use holdfast_control::config::{EXPLANATION, render};
+use holdfast_control::config::{EXPLANATION, Reads, render};
 
 /// Explain and check the configuration of a host
 #[derive(Subcommand)]
@@ -23,7 +23,12 @@ pub enum ConfigCommand {
 impl ConfigCommand {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            ConfigCommand::Explain => output::raw(EXPLANATION.as_bytes()),
+            ConfigCommand::Explain => {
+                output::raw(EXPLANATION.as_bytes())?;
+                // The explanation needs no data directory.
+                let config = context.local_dir().ok().and_then(|dir| dir.load_config().ok());
+                config.map_or(Ok(()), |config| output::line(&format!("\n# {}", Reads::here(config.reads))))
+            }
             ConfigCommand::Check => {
                 let config = context.local_dir()?.load_config()?;
                 config.check_accounts()?;
@@ -33,7 +38,8 @@ impl ConfigCommand {
                         "# Warning: this host lacks {address} of [listen], so no client reaches it there."
                     ))?;
                 }
-                output::raw(render(&config).as_bytes())
+                output::raw(render(&config).as_bytes())?;
+                output::line(&format!("# {}", Reads::here(config.reads)))
             }
         }
     }

@@ -512,10 +512,10 @@ fn a_second_host_joins_with_the_printed_token() {
     let (code, err) = fails(&two, &format!("join {token} --addr 127.0.0.2"));
     assert!(code == 1 && err.contains("is already the data directory of a host"), "{err}");
     let checked = run(&two, "config check");
-    assert_eq!(
-        String::from_utf8(checked.stdout).unwrap().lines().skip(1).collect::<Vec<_>>(),
-        ["address = \"127.0.0.2\""]
-    );
+    let checked = String::from_utf8(checked.stdout).unwrap();
+    let [_, setting, reads] = checked.lines().collect::<Vec<_>>()[..] else { panic!("{checked}") };
+    assert_eq!(setting, "address = \"127.0.0.2\"");
+    assert!(reads.starts_with("# This host uses reads = ") && reads.contains("by default"), "{reads}");
 }
 
 #[test]

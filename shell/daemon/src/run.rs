@@ -176,10 +176,13 @@ fn open_front_ends(
 
 fn engine_config(host: HostId, config: &Config, dir: &DataDir) -> EngineConfig {
     let cache_bytes = (holdfast_qemu::host_memory_mib() << 20) * config.metadata_cache_percent / 100;
+    let reads = holdfast_control::config::Reads::here(config.reads);
+    tracing::info!("{reads}");
+
     EngineConfig {
         host,
         shards: config.shards_for(disk_count(dir)),
-        owner: OwnerConfig { reads: config.reads, ..OwnerConfig::default() },
+        owner: OwnerConfig { reads: reads.check(), ..OwnerConfig::default() },
         replica: ReplicaConfig::default(),
         store: StoreConfig {
             page_cache_bytes: PAGE_CACHE_BYTES.max(cache_bytes as usize),

@@ -156,8 +156,17 @@ fn version(text: &str) -> Option<Version> {
 /// clouds offer KVM with neither extension. There, only specially built kernels run, and other guests crash
 /// in the BIOS.
 fn has_hardware_virtualisation(cpuinfo: &str) -> bool {
+    has_flag(cpuinfo, "vmx") || has_flag(cpuinfo, "svm")
+}
+
+/// Returns true if this host itself runs under a hypervisor.
+pub fn is_virtual_machine() -> bool {
+    std::fs::read_to_string("/proc/cpuinfo").is_ok_and(|cpuinfo| has_flag(&cpuinfo, "hypervisor"))
+}
+
+fn has_flag(cpuinfo: &str, wanted: &str) -> bool {
     let flags = cpuinfo.lines().find_map(|l| l.strip_prefix("flags"));
-    flags.is_some_and(|flags| flags.split_whitespace().any(|flag| matches!(flag, "vmx" | "svm")))
+    flags.is_some_and(|flags| flags.split_whitespace().any(|flag| flag == wanted))
 }
 
 /// Returns the model of the first CPU, from a line such as `model name : AMD EPYC 9354 32-Core Processor`.

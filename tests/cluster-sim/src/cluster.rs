@@ -91,9 +91,10 @@ impl Cluster {
             };
             cluster.run(host, &format!("{verb} {identity} {role}"))?;
 
-            // A data thread that polls would only cost time.
+            // A data thread that polls would only cost time. The default of `reads` would depend on the real machine.
             let config = data_directory(host).join("holdfast.toml");
-            std::fs::write(&config, format!("busy_poll_us = 0\n{}", std::fs::read_to_string(&config)?))?;
+            let rest = std::fs::read_to_string(&config)?;
+            std::fs::write(&config, format!("busy_poll_us = 0\nreads = \"lease\"\n{rest}"))?;
 
             let daemon = cluster.spawn_daemon(host)?;
             cluster.daemons.push(daemon);

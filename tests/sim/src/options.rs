@@ -157,6 +157,9 @@ pub struct Options {
     /// True if the fences of reservations are confirmed but never sent, which the checkers must detect.
     #[arg(long)]
     pub skips_fences: bool,
+    /// True if the hosts with odd IDs confirm their reads with a quorum, while the others use leases.
+    #[arg(long)]
+    pub quorum_reads: bool,
     /// True if disks hold fewer extents than the clients use, so that some writes of new data fail.
     #[arg(long)]
     pub small_disks: bool,
@@ -388,6 +391,7 @@ impl Default for Options {
             faults,
             disks_lie: false,
             skips_fences: false,
+            quorum_reads: false,
             small_disks: false,
             discards: false,
             wide: false,

@@ -27,7 +27,7 @@ use holdfast_cluster::{
 use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
 use holdfast_engine::shards::{Dispatcher, ShardId};
 use holdfast_engine::{EngineConfig, FrontEndKind};
-use holdfast_replication::{OwnerConfig, ReplicaConfig};
+use holdfast_replication::{OwnerConfig, ReadCheck, ReplicaConfig};
 use holdfast_store::testing::{Cut, Rng};
 use holdfast_store::{DiskIdentity, StoreConfig};
 use holdfast_types::{ClusterId, ConnectionId, DiskId, DiskIncarnation, Duration, HostId, KeyHash, Time};
@@ -186,11 +186,16 @@ impl World {
                 disks.insert(identity.disk, Disk::new(disk_bytes, self.rng.draw(), identity));
             }
 
+            let mut config = EngineConfig { host, ..config.clone() };
+            if self.options.quorum_reads && host.0 % 2 == 1 {
+                config.owner.reads = ReadCheck::Quorum;
+            }
+
             self.hosts.insert(
                 host,
                 Host {
                     id: host,
-                    config: EngineConfig { host, ..config.clone() },
+                    config,
                     disks,
                     process: None,
                     run: 0,

@@ -14,20 +14,24 @@ use std::time::Duration;
 const MIN_BLOCKED: Duration = Duration::from_millis(300);
 
 /// With the setting `reads = "quorum"`, the owner may not answer a read on the strength of its lease alone. So a read must
-/// block while the other two hosts are frozen, and complete when they resume.
+/// block while the other two hosts are frozen, and complete when they resume. A virtual machine needs no setting for that.
 #[test]
 fn a_read_waits_for_a_write_quorum_although_the_lease_is_fresh() {
     let mut cluster = Cluster::start(3);
     cluster.kill_all();
+    let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").expect("there is a /proc");
+    let is_virtual_machine = cpuinfo.split_whitespace().any(|flag| flag == "hypervisor");
+    let setting = if is_virtual_machine { "" } else { "reads = \"quorum\"" };
     for n in 1..=3 {
         let config = cluster.dir(n).join("holdfast.toml");
         let text = std::fs::read_to_string(&config).expect("the configuration");
-        std::fs::write(&config, text.replacen("\naddress", "\nreads = \"quorum\"\naddress", 1))
+        std::fs::write(&config, text.replace("reads = \"lease\"", setting))
             .expect("written");
         cluster.spawn(n);
     }
     (1..=3).for_each(|n| cluster.wait_responsive(n));
     cluster.wait_healthy();
+    assert!(cluster.run(1, "config explain").contains("This host uses reads = \"quorum\""));
 
     let owner = cluster.owner(0);
     let mut client = Client::connect(cluster.address(owner), VOLUME, LIMIT).expect("the export opens");

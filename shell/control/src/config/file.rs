@@ -27,11 +27,11 @@ pub const EXPLANATION: &str = "\
 # this line and start the host. It notifies the other hosts.
 address = \"192.0.2.1\"
 
-# How a segment's owner makes sure that a read is not stale. Use the same value on every host.
-#   lease:  rely on a time-limited lease, which adds no latency.
+# How a segment's owner makes sure that a read is not stale. Hosts may differ. Without this line,
+# a host that is itself a virtual machine uses quorum, and any other host uses lease.
+#   lease:  rely on a time-limited lease, which adds no latency. The host's clock must never stop.
 #   quorum: ask a write quorum of the copies, which adds a round trip to each burst of reads.
-#           Use this if a host's clock can stop, for example because the host is itself a VM.
-reads = \"lease\"
+# reads = \"lease\"
 
 # Number of data threads: 1 to 16. Without this line, the daemon starts one for each disk that it has
 # at that time, up to a quarter of the host's logical processors.
@@ -158,8 +158,9 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
     let api = file.listen.api.as_ref().map_or(Ok(address), |value| host("listen.api", value))?;
 
     let reads = match file.reads.as_ref().map(|value| (value.as_ref().as_str(), value.span())) {
-        None | Some(("lease", _)) => ReadCheck::Lease,
-        Some(("quorum", _)) => ReadCheck::Quorum,
+        None => None,
+        Some(("lease", _)) => Some(ReadCheck::Lease),
+        Some(("quorum", _)) => Some(ReadCheck::Quorum),
         Some((other, span)) => {
             return Err(at(span, format!("reads {other:?} is neither \"lease\" nor \"quorum\"")));
         }
@@ -280,8 +281,8 @@ pub fn render(config: &Config) -> String {
     let mut text = String::from("# `holdfast config explain` says what can be set here.\n");
     text.push_str(&format!("address = \"{}\"\n", config.address));
 
-    if config.reads == ReadCheck::Quorum {
-        text.push_str("reads = \"quorum\"\n");
+    if let Some(check) = config.reads {
+        text.push_str(&format!("reads = \"{}\"\n", super::reads::word(check)));
     }
     if let Some(shards) = config.shards {
         text.push_str(&format!("shards = {shards}\n"));

@@ -8,6 +8,7 @@
 //! plane or the disks.
 
 mod file;
+mod reads;
 
 use crate::system::host_paths::HostPaths;
 use holdfast_api::token::{AdminToken, from_hex, to_hex};
@@ -25,6 +26,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 pub use file::{EXPLANATION, render};
+pub use reads::Reads;
 
 /// Default time for which the data thread polls before it sleeps.
 pub const BUSY_POLL: Duration = Duration::from_micros(100);
@@ -352,8 +354,8 @@ pub struct Config {
     /// The address at which other hosts reach this host.
     pub address: IpAddr,
     /// The method by which a segment owner on this host confirms that it is still the owner before it serves
-    /// a read.
-    pub reads: ReadCheck,
+    /// a read. `None` leaves the choice to [`Reads`].
+    pub reads: Option<ReadCheck>,
     pub ports: Ports,
     /// Listen address for the console and the API: the management address, or else `address`.
     pub api: IpAddr,
@@ -388,7 +390,7 @@ impl Config {
         let local = local_address(address);
         Self {
             address,
-            reads: ReadCheck::Lease,
+            reads: None,
             ports: Ports::default(),
             api: address,
             iscsi: local,

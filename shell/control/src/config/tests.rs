@@ -25,7 +25,7 @@ fn rendered_config_round_trips() {
     {
         let mut config = Config::new(address.parse().unwrap());
         config.ports = ports;
-        config.reads = ReadCheck::Quorum;
+        config.reads = Some(if address == "127.0.0.2" { ReadCheck::Quorum } else { ReadCheck::Lease });
         config.busy_poll = Duration::ZERO;
         config.metadata_cache_percent = 5;
         config.shards = Some(8);

@@ -30,6 +30,16 @@ fn three_hosts_keep_all_invariants_under_random_faults() {
 }
 
 #[test]
+fn hosts_that_read_with_a_quorum_keep_all_invariants_beside_hosts_with_leases() {
+    use FaultKind::{Away, Hang, Reservations, Snapshots, Stop, Vms};
+    for seed in seeds(0..75) {
+        let more = [[Stop, Vms], [Away, Snapshots], [Hang, Reservations]][seed as usize % 3];
+        let faults = FAIR.into_iter().chain(more).collect();
+        run(&Options { seed, quorum_reads: true, faults, ..Options::default() });
+    }
+}
+
+#[test]
 fn two_hosts_and_a_tie_breaker_keep_all_invariants_under_random_faults() {
     use FaultKind::{Away, Hang, Snapshots, Stop, Vms, Volumes};
     for seed in seeds(0..100) {
