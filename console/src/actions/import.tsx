@@ -71,6 +71,7 @@ function fields(old: ImportVms): Field[] {
     { ...busField(old.disk_bus ?? ""), name: "disk_bus", fallback: "that of each original", hint: "" },
     { ...modelField(old.interface_model ?? ""), name: "interface_model", fallback: "that of each original", hint: "" },
     { name: "new_identity", label: "New UUID and MAC addresses, for a second copy", kind: "check", value: old.new_identity },
+    { name: "accept_unclean", label: "Even if VMware has recorded no power-off", kind: "check", hint: "The copy of a running VM is damaged.", value: old.accept_unclean },
     { name: "overcommit", label: "Even if not all VMs could restart after a host failure", kind: "check", value: old.overcommit },
   ];
   const hint = <>An ESXi host, like <code>esxi://root@esx1/datastore1</code>. Or an OVA, OVF, VMX or libvirt XML file, or a folder, on {hostName(cluster.value?.answered_by)}, below paths.allowed of its holdfast.toml.</>;

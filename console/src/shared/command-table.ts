@@ -67,7 +67,7 @@ export const COMMANDS: Record<string, string | string[]> = {
   "PUT /vm-balance/request": "vm rebalance",
   "PATCH /vm-balance": "vm rebalance --automatic/--no-automatic",
   "POST /import-plans": `vm import <source> !--dry-run --only:each --tag=tags --warm --prepare --pool --copies --memory=settings.memory:size
-    --bus=disk_bus --model=interface_model --new-identity --overcommit`,
+    --bus=disk_bus --model=interface_model --new-identity --accept-unclean --overcommit`,
   ...shared("vm", "--restart --partial", "--partial"),
 
   "POST /volumes": "volume create <name> --size:size --copies --pool",

@@ -44,6 +44,8 @@ pub struct Description {
     pub(crate) tpm: bool,
     pub(crate) boot: Vec<BootDevice>,
     pub(crate) is_from_vmware: bool,
+    /// True if VMware has recorded no power-off since the last start. The VM runs, has crashed, or was copied while it ran.
+    pub is_unclean: bool,
     /// Noun phrases for everything that Holdfast has no place for.
     pub(crate) left_out: Vec<String>,
     /// Sentences about differences that only one format has.
@@ -189,6 +191,12 @@ impl Description {
     /// Returns a device that can be imported. Notes any other as an obstacle.
     pub(crate) fn movable<T>(&mut self, label: &str, device: Result<T, Refusal>) -> Option<T> {
         device.map_err(|refusal| self.immovable.push(Immovable { label: label.into(), refusal })).ok()
+    }
+
+    /// Returns the path of the file in which libvirt keeps the guest's memory after `virsh managedsave`.
+    pub fn saved_state_path(&self) -> Option<String> {
+        let is_domain = self.format == Format::Libvirt && !self.name.contains('/');
+        is_domain.then(|| format!("/var/lib/libvirt/qemu/save/{}.save", self.name))
     }
 
     pub(crate) fn boot_disk(&self) -> Option<&Disk> {

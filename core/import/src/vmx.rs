@@ -108,17 +108,12 @@ impl Vmx {
             tpm: self.is_on("vtpm.present"),
             boot: self.get("bios.bootorder").unwrap_or_default().split(',').filter_map(boot).collect(),
             is_from_vmware: true,
+            is_unclean: self.get("cleanshutdown").is_some_and(|value| !vmware::is_true(value)),
             ..Description::default()
         };
 
         self.add_devices(&mut vm, folder)?;
         vmware::note_features(&mut vm, |key| self.is_on(key));
-
-        if self.get("cleanshutdown").is_some_and(|value| !vmware::is_true(value)) {
-            vm.changed.push(
-                "VMware recorded no clean power-off, as is normal while it runs. If these files are a copy of a running VM, they are damaged.".into(),
-            );
-        }
         Ok(vm)
     }
 

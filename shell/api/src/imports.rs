@@ -76,6 +76,10 @@ pub struct ImportVms {
     /// interfaces to virtio. This also applies to a virtual machine from an earlier import that has never run.
     #[serde(skip_serializing_if = "crate::defaults::is_unset")]
     pub prepare: bool,
+    /// True to import virtual machines for which VMware has recorded no power-off. Their disks are damaged if they were
+    /// copied while the guest ran. After a crash, they are like those after a power cut.
+    #[serde(skip_serializing_if = "crate::defaults::is_unset")]
+    pub accept_unclean: bool,
 }
 
 impl ImportVms {

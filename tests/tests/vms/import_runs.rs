@@ -70,7 +70,7 @@ fn the_last_run_of_a_warm_import_copies_only_the_newest_changes() {
     let site = Site::new(DISK_BYTES >> 20);
     let cluster = &site.cluster;
     let erp = site.esxi.datastores().join("store/erp");
-    shell(&erp, "touch vm.vswp");
+    shell(&erp, "touch vm.vswp; echo 'cleanShutdown = \"FALSE\"' >>vm.vmx");
 
     let (said, _) = site.import("--warm");
     assert!(said.contains("has no snapshot") && said.contains("code 1"), "{said}");
@@ -106,11 +106,11 @@ fn the_last_run_of_a_warm_import_copies_only_the_newest_changes() {
     let (said, bytes) = site.import("--warm");
     assert!(said.contains("awaits last run") && bytes < DISK_BYTES * 3 / 100, "{bytes} bytes: {said}");
     let (said, _) = site.import("");
-    assert!(said.contains("is running") && said.contains("code 1"), "{said}");
+    assert!(said.contains("is running") && !said.contains("no power-off") && said.contains("code 1"), "{said}");
 
     shell(
         &erp,
-        "rm vm.vswp; sed -i 's/memSize = \"128\"/memSize = \"192\"/' vm.vmx; qemu-img create -f vmdk data.vmdk 1M
+        "rm vm.vswp; sed -i '/cleanShutdown/s/FALSE/TRUE/; s/memSize = \"128\"/memSize = \"192\"/' vm.vmx; qemu-img create -f vmdk data.vmdk 1M
          printf 'sata0:1.%s\\n' present=TRUE fileName=data.vmdk >>vm.vmx",
     );
     let listing = || shell(&erp, "find . -printf '%p %s %C@\\n'");

@@ -237,6 +237,38 @@ fn no_stale_copy_and_no_changed_source_passes_as_imported() {
 }
 
 #[test]
+fn a_vm_that_was_not_shut_down_is_refused() {
+    isolated(|| {
+        let cluster = start_cluster(1);
+        let root = cluster.folder().join("copy");
+        write_vm(&root, "Copy", 1, 1);
+        shell(&root, "echo 'cleanShutdown = \"FALSE\"' >>vm.vmx");
+        for path in [PLAN, IMPORT] {
+            let report = report(&cluster, path, &json!({ "source": root }));
+            assert_rows(&report, &[("vm.vmx", "refused", "source-unclean")]);
+        }
+        assert!(cluster.refused(1, &["vm", "import", &root.to_string_lossy()]).contains("--accept-unclean"));
+        assert_eq!(count(&cluster, "vm"), 0);
+
+        let said = cluster.run(1, &format!("vm import {} --accept-unclean", root.display()));
+        assert!(said.contains("Check the guest's file systems"), "{said}");
+        assert_disk(&cluster, "copy", &root.join("vm-flat.vmdk"));
+
+        // libvirt's XML does not show that a domain has a saved state.
+        let xml = format!(
+            "<domain type='kvm'><name>saved</name><memory>131072</memory><devices><disk type='file'><driver type='raw'/>
+             <source file='{}/vm-flat.vmdk'/><target dev='vda' bus='virtio'/></disk></devices></domain>",
+            root.display()
+        );
+        fs::write(root.join("saved.xml"), xml).unwrap();
+        let request = json!({ "source": root.join("saved.xml") });
+        assert_rows(&report(&cluster, PLAN, &request), &[("saved.xml", "ready", "")]);
+        shell(&root, "mount -t tmpfs lib /var/lib; install -D /dev/null /var/lib/libvirt/qemu/save/saved.save");
+        assert_rows(&report(&cluster, IMPORT, &request), &[("saved.xml", "refused", "is suspended")]);
+    });
+}
+
+#[test]
 fn eighty_vms_are_one_import_and_a_plan_adds_up_the_space() {
     let cluster = start_cluster(1);
     let large = cluster.folder().join("large");

@@ -74,6 +74,9 @@ pub struct Import {
     /// Generate a new UUID and new MAC addresses, for a second copy of a machine
     #[arg(long)]
     new_identity: bool,
+    /// Import machines for which VMware has recorded no power-off; a copy of a running machine is damaged
+    #[arg(long)]
+    accept_unclean: bool,
     /// Add virtio drivers to each guest with virt-v2v-in-place, after a snapshot, and move its devices to virtio
     #[arg(long, conflicts_with_all = ["bus", "model"])]
     prepare: bool,
@@ -158,6 +161,7 @@ impl Import {
             disk_bus: self.hardware.bus,
             interface_model: self.hardware.model,
             warm: self.warm,
+            accept_unclean: self.accept_unclean,
         })
     }
 

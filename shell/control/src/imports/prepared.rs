@@ -8,6 +8,7 @@ use super::{MAX_NAMES, digest, invalid, refused};
 use crate::images::Reach;
 use crate::images::folder::{Entry, Folder, Referrer, SOURCE_UNREADABLE};
 use crate::images::image_file::ImageFile;
+use crate::system::path_job;
 use crate::vms::view;
 use futures::TryStreamExt;
 use holdfast_api::imports::{ImportVms, ImportedVm};
@@ -164,6 +165,11 @@ impl<'a> Described<'a> {
         }
 
         let in_use = self.sign_of_use().await?;
+        // A warm run reads only what a snapshot has frozen, and a VM that runs has its own obstacle.
+        if !is_warm && in_use.is_none() {
+            self.check_power_off(row);
+        }
+
         let reach = self.reach(in_use.is_some())?;
         let mut continuation = Continuation::new(map, earlier, is_warm);
         let disks = self.check_disks(&plan, &mut request, reach, &mut continuation, row).await;
@@ -196,6 +202,23 @@ impl<'a> Described<'a> {
             Prepared { request, origin, run, in_use, about_models, images, package: self.package, checksums };
         row.read_bytes = row.read_bytes.saturating_add(prepared.checksum_bytes());
         Ok(prepared)
+    }
+
+    /// Adds an obstacle to `row` if the files may be the copy of a running VM, or a warning if the request accepts that.
+    fn check_power_off(&self, row: &mut ImportedVm) {
+        if !self.description.is_unclean {
+            return;
+        }
+        if self.source.request.accept_unclean {
+            row.warnings.push("VMware has recorded no power-off. Check the guest's file systems and databases.".into());
+            return;
+        }
+
+        let what = "VMware has recorded no power-off, so its disks are damaged if they were copied while it ran";
+        let hint = "shut the original down, and import it or a new copy of it; if it has crashed, or these files are \
+                    from a snapshot of the datastore, `accept_unclean` imports them as they are";
+        let error = ApiError::new(ErrorKind::Refused, what).hint(hint);
+        row.obstacles.push(error.code("source-unclean").field("accept_unclean"));
     }
 
     /// Returns the part of each disk that this run may open.
@@ -309,6 +332,15 @@ impl<'a> Described<'a> {
 
     /// Returns the error that says why the VM counts as running or suspended, if it does.
     async fn sign_of_use(&self) -> Result<Option<ApiError>, ApiError> {
+        // libvirt shows a domain with a saved state as shut off, and nothing locks its disks.
+        if let Some(path) = self.description.saved_state_path()
+            && path_job::resolve(&path, None).await.is_ok()
+        {
+            let what = format!("the virtual machine is suspended: libvirt keeps its memory in {path}");
+            let error = ApiError::new(ErrorKind::Conflict, what).code(SOURCE_IN_USE);
+            return Ok(Some(error.hint("resume it with `virsh start`, and shut the guest down")));
+        }
+
         let Some(package) = &self.package else { return Ok(None) };
         match package.folder.list().await {
             Err(error) if &*error.code == SOURCE_IN_USE => Ok(Some(error)),
