@@ -57,7 +57,10 @@ const clone = (of: Named, snapshot?: string, missing: string[] = []) =>
     ],
     verb: "Clone",
     request: ({ name, copies, partial }) => ["POST", `${pathOf(of)}/clone`, { name, snapshot, partial, copies: copies ? Number(copies) : undefined }],
-    done: (_, { name }) => go(pageOf({ type: of.type, name: String(name) })),
+    done: ({ warnings }: { warnings?: string[] }, { name }) => {
+      go(pageOf({ type: of.type, name: String(name) }));
+      warn(warnings);
+    },
   });
 
 function rollBack(of: Named, snapshot: Snapshot) {

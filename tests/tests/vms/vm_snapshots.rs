@@ -128,7 +128,10 @@ fn a_rollback_or_clone_never_leaves_out_a_disk_unless_it_is_told_to() {
     );
     assert!(cluster.run(1, "vm rollback db good --force --partial").contains("left out: db-2"));
     cluster.assert_content(1, "db-2", &[(0..1, 2)]);
-    cluster.run(1, "vm clone db@good db-2");
+    let clone = serde_json::json!({ "name": "db-2", "snapshot": "good" });
+    let task = cluster.post(1, "/v1/vms/db/clone", &clone).expect("a task");
+    assert!(task["warnings"].to_string().contains("empty /etc/machine-id"), "{task}");
+    cluster.run(1, &format!("task wait {}", task["id"]));
     assert_eq!(cluster.vm("db-2")["disks"][0]["volume"], "db-2-alt");
     cluster.assert_content(1, "db-2-2", &[(0..1, 1)]);
 }

@@ -23,6 +23,33 @@ use holdfast_types::{DiskRole, SnapshotId, SnapshotKind, VolumeId};
 /// Name of the snapshot from which the disks of an image's VMs are cloned.
 const IMAGE_SNAPSHOT: &str = "image";
 
+/// Says what a clone keeps of its original although it should not, and what it does not get.
+fn inheritance_warnings(original: &Vm, clone: &Vm) -> Vec<String> {
+    let Vm { name, spec, .. } = clone;
+    let mut warnings = Vec::new();
+
+    if clone.seed().is_none() {
+        let (identity, remedy) = if spec.settings.windows {
+            ("computer name and SID", "run `sysprep /generalize` in the clone")
+        } else {
+            (
+                "host name, SSH host keys and machine ID, so both may get the same DHCP address",
+                "empty /etc/machine-id in the clone, remove /var/lib/dbus/machine-id, renew the name and the keys, and reboot it",
+            )
+        };
+        warnings.push(format!(
+            "{name} has no cloud-init data. Its guest keeps the original's {identity}. Before both run on one network, {remedy}."
+        ));
+    }
+
+    if !original.has_narrow_reach && clone.has_narrow_reach && spec.uses_user_network() {
+        warnings.push(format!(
+            "Unlike its original, {name} reaches only the private ranges that `holdfast network show user` lists."
+        ));
+    }
+    warnings
+}
+
 /// Returns the export with the seed of a VM's snapshot. A nameless snapshot has no export, but was taken just now, so its
 /// volume stands in for it.
 fn seed_among(map: &ClusterMap, parts: &[SnapshotId]) -> Option<VolumeId> {
@@ -141,7 +168,11 @@ impl Context {
         self.audit(VmEvent::Cloned { origin: name.to_owned() }.of(&request.name));
 
         let after = self.newest_map().await;
-        let warnings = after.vm_named(&request.name).map(|vm| rule_conflicts(&after, vm)).unwrap_or_default();
+        let mut warnings = Vec::new();
+        if let Some(clone) = after.vm_named(&request.name) {
+            warnings.extend(rule_conflicts(&after, clone));
+            warnings.extend(inheritance_warnings(current, clone));
+        }
         Ok(Task { warnings, ..task? })
     }
 
