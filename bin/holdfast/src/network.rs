@@ -137,7 +137,10 @@ impl Set {
             return user::set(context, &reach, dry_run);
         }
         if reach != Default::default() {
-            let error = ApiError::new(ErrorKind::Invalid, "only the built-in network `user` limits what guests reach");
+            let error = ApiError::new(
+                ErrorKind::Invalid,
+                "only the built-in network `user` limits what guests reach",
+            );
             return Err(error.hint(format!("filter the traffic of network {name} at its router")).into());
         }
 

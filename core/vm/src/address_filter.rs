@@ -226,6 +226,9 @@ mod tests {
         let resolv_conf = servers.map(|it| alloc::format!("nameserver {it}\n")).concat();
         let wide = AddressFilter::new(&parsed("10.20.1.1/24"), &resolv_conf);
         let limited = wide.dns_only(&parsed("10.20.0.0/16"));
-        assert!(limited.iter().map(ToString::to_string).eq([servers[0], servers[2], servers[3]]), "{limited:?}");
+        assert!(
+            limited.iter().map(ToString::to_string).eq([servers[0], servers[2], servers[3]]),
+            "{limited:?}"
+        );
     }
 }

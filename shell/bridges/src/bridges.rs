@@ -138,7 +138,8 @@ impl Bridges {
         let notifications = Notifications::open()?;
         loop {
             // The next reconciliation tries again, and reports the error.
-            let _ = tokio::join!(self.restore_port_filters(), async { self.dns.lock().await.restore().await });
+            let _ =
+                tokio::join!(self.restore_port_filters(), async { self.dns.lock().await.restore().await });
             notifications.changed().await?;
         }
     }

@@ -52,7 +52,9 @@ impl DnsFilter {
     /// Loads the table unless the kernel has it.
     pub(crate) async fn keep(&mut self, limit: DnsLimit) -> io::Result<()> {
         let [output, from_guest] = limit.rules();
-        if self.loaded.as_ref() == Some(&limit) && loaded_rules().await == Some(output.len() + from_guest.len()) {
+        if self.loaded.as_ref() == Some(&limit)
+            && loaded_rules().await == Some(output.len() + from_guest.len())
+        {
             return Ok(());
         }
 

@@ -25,8 +25,12 @@ impl Notifications {
     #[allow(deprecated)]
     pub(crate) fn open() -> io::Result<Self> {
         let options = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let socket =
-            rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, options, Some(netlink::NETFILTER))?;
+        let socket = rustix::net::socket_with(
+            AddressFamily::NETLINK,
+            SocketType::RAW,
+            options,
+            Some(netlink::NETFILTER),
+        )?;
         let groups = 1 << (libc::NFNLGRP_NFTABLES - 1);
         rustix::net::bind(&socket, &netlink::SocketAddrNetlink::new(0, groups))?;
         Ok(Self(AsyncFd::with_interest(socket, Interest::READABLE)?))
@@ -52,7 +56,9 @@ impl Notifications {
         loop {
             match rustix::net::recv(self.0.get_ref(), &mut buffer[..], RecvFlags::empty()) {
                 // Each notification about a table, a chain or a rule has the name of the table.
-                Ok((length, _)) => has_changed |= buffer[..length].windows(prefix.len()).any(|it| it == prefix),
+                Ok((length, _)) => {
+                    has_changed |= buffer[..length].windows(prefix.len()).any(|it| it == prefix)
+                }
                 // The socket has overflowed, as in the flush of many tables.
                 Err(Errno::NOBUFS) => has_changed = true,
                 Err(Errno::AGAIN) => return Ok(has_changed),

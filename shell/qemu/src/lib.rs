@@ -40,7 +40,9 @@ pub use agent::{AgentError, GuestInterface};
 pub use console::Console;
 pub use cpu::CpuSupport;
 pub use disk_sockets::DiskSockets;
-pub use host::{Hypervisor, PROGRAM, SECURE_BOOT_CODE, UEFI_CODE, UEFI_VARIABLES, boot_id, has_kvm, is_virtual_machine};
+pub use host::{
+    Hypervisor, PROGRAM, SECURE_BOOT_CODE, UEFI_CODE, UEFI_VARIABLES, boot_id, has_kvm, is_virtual_machine,
+};
 pub use load::Load;
 pub use memory::host_memory_mib;
 pub use monitor::CommandError;

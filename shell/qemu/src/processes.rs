@@ -91,7 +91,15 @@ impl Processes {
             applied: BTreeMap::new(),
         });
         let host = Mutex::new(host.into());
-        Ok(Self { dir, host, sockets, bridges, known: Mutex::default(), filters, dns_error: Default::default() })
+        Ok(Self {
+            dir,
+            host,
+            sockets,
+            bridges,
+            known: Mutex::default(),
+            filters,
+            dns_error: Default::default(),
+        })
     }
 
     /// Sets the addresses and the name servers for new processes. Before the first call, they can reach no address.

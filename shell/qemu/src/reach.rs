@@ -60,7 +60,8 @@ mod tests {
     #[test]
     fn without_the_limit_to_dns_only_a_process_with_the_wide_reach_gets_to_a_private_name_server() {
         let resolv_conf = "nameserver 10.0.0.53".to_owned();
-        let reach = Reach { wide: AddressFilter::new(&[], &resolv_conf), listed: Some(Vec::new()), resolv_conf };
+        let reach =
+            Reach { wide: AddressFilter::new(&[], &resolv_conf), listed: Some(Vec::new()), resolv_conf };
         let exceptions = |is_dns_limited| {
             let filters = reach.filters([1].into(), is_dns_limited);
             [1, 2].map(|process| filters.of(process).exceptions().count())

@@ -193,15 +193,7 @@ impl World {
 
             self.hosts.insert(
                 host,
-                Host {
-                    id: host,
-                    config,
-                    disks,
-                    process: None,
-                    run: 0,
-                    stopping: false,
-                    paused: None,
-                },
+                Host { id: host, config, disks, process: None, run: 0, stopping: false, paused: None },
             );
         }
 

@@ -170,7 +170,10 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert_eq!([0, 1].map(|at| &interfaces[at]["network"]), ["office", "user"]);
     assert_eq!(interfaces[0]["mac"], firewall["interfaces"][0]["mac"]);
     assert_eq!(new.request(1, "GET", "/v1/networks/office").expect("the network")["vlan"], 21);
-    assert_eq!(new.json(1, &["network", "show", "user"]), json!({ "ranges": ["198.18.7.0/24"], "wide_vms": [] }));
+    assert_eq!(
+        new.json(1, &["network", "show", "user"]),
+        json!({ "ranges": ["198.18.7.0/24"], "wide_vms": [] })
+    );
     assert!(new.run(1, "volume snapshot ls demo").contains("300d"));
 
     new.run(1, "vm rm app1 --now --yes");

@@ -25,8 +25,7 @@ fn a_read_waits_for_a_write_quorum_although_the_lease_is_fresh() {
     for n in 1..=3 {
         let config = cluster.dir(n).join("holdfast.toml");
         let text = std::fs::read_to_string(&config).expect("the configuration");
-        std::fs::write(&config, text.replace("reads = \"lease\"", setting))
-            .expect("written");
+        std::fs::write(&config, text.replace("reads = \"lease\"", setting)).expect("written");
         cluster.spawn(n);
     }
     (1..=3).for_each(|n| cluster.wait_responsive(n));

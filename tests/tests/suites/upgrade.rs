@@ -5,7 +5,9 @@
 use holdfast_cluster::{ClusterMap, Format};
 use holdfast_consensus::StoppedControl;
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::process::binary;
+use holdfast_tests::systemd::SystemdHost;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::writer::{WritePlan, Writer};
@@ -15,6 +17,12 @@ use std::path::PathBuf;
 
 const CONFIRM: &[&str] = &["cluster", "confirm-upgrade", "--yes"];
 const CLONE: &[&str] = &["volume", "clone", "made-0-1", "last", "--copies", "1"];
+
+fn earlier_program() -> PathBuf {
+    std::env::var_os("HOLDFAST_EARLIER")
+        .expect("HOLDFAST_EARLIER names the program of an earlier version")
+        .into()
+}
 
 fn stored_map(cluster: &Cluster, n: usize) -> ClusterMap {
     let stopped = StoppedControl::open(&cluster.dir(n).join("control"), HostId(n as u16));
@@ -39,8 +47,7 @@ fn use_through_every_host(cluster: &Cluster, round: usize) {
 #[test]
 #[ignore = "needs the program of an earlier version: ./x test upgrade"]
 fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_prevents_a_downgrade() {
-    let earlier = std::env::var_os("HOLDFAST_EARLIER").map(PathBuf::from);
-    let earlier = earlier.expect("HOLDFAST_EARLIER names the program of an earlier version");
+    let earlier = earlier_program();
     let mut cluster = Cluster::with(Options { program: earlier.clone(), ..Options::new(3) });
     cluster.add_idle_image();
     cluster.run_vm("guest", &[]);
@@ -161,4 +168,58 @@ fn assert_earlier_version_refuses_to_start(cluster: &mut Cluster) {
     assert!(!cluster.wait_exit(1).success(), "the earlier version takes part again");
     let said = cluster.log_tail(1);
     assert!(said.contains(&format!("has format version {}", Format::KNOWN)), "{said}");
+}
+
+/// Moves a VM to the host with systemd. Returns true if its filters there give it the wide reach.
+fn has_wide_reach(cluster: &Cluster, host: &SystemdHost, vm: &str) -> bool {
+    until("the VM runs under systemd", LIMIT, || {
+        let migrate = ["vm", "migrate", vm, "--to", &host.host.to_string()];
+        cluster.wait_vm_runs(vm, None) == host.host || cluster.try_cli(1, &migrate).is_ok()
+    });
+    let property = |name| host.succeed(&["systemctl", "show", "-P", name, &host.unit_of(vm)]);
+    let rules = host.succeed(&["nft", "list ruleset"]);
+    let is_exempt = rules.is_empty() || rules.contains(&format!("skgid {} accept", property("Group").trim()));
+    is_exempt && !property("IPAddressDeny").contains("192.168.0.0/16")
+}
+
+#[test]
+#[ignore = "needs the program of an earlier version: ./x test upgrade"]
+fn a_guest_on_the_built_in_network_keeps_its_reach_until_an_admin_ends_it() {
+    isolated(|| {
+        let mut cluster =
+            Cluster::with(Options { program: earlier_program(), namespaces: true, ..Options::new(2) });
+        cluster.add_idle_image();
+        cluster.run_vm("old", &["--overcommit"]);
+        cluster.run(1, &format!("backup target add {}", cluster.folder().join("backups").display()));
+        cluster.run(1, "backup create old");
+
+        cluster.kill_all();
+        let is_wide = stored_map(&cluster, 1).format < Format::V0_3;
+        for host in 1..=2 {
+            cluster.install(host, binary());
+            cluster.spawn(host);
+        }
+        cluster.wait_healthy();
+        let host = SystemdHost::join(&mut cluster);
+        host.succeed(&["sh", "-c", "echo nameserver 192.168.0.53 >/etc/resolv.conf"]);
+        assert_eq!(has_wide_reach(&cluster, &host, "old"), is_wide);
+
+        until("the upgrade is confirmed", LIMIT, || cluster.try_cli(1, CONFIRM).is_ok());
+        cluster.run(1, "vm clone old copy");
+        cluster.run(1, "vm start copy");
+        assert!(!has_wide_reach(&cluster, &host, "copy"));
+        until("the name server is limited", LIMIT, || {
+            host.succeed(&["nft", "list ruleset"]).contains("192.168.0.53")
+        });
+        assert_eq!(has_wide_reach(&cluster, &host, "old"), is_wide);
+
+        cluster.run(1, "vm rm old --now --force --yes");
+        cluster.run(1, "backup restore old");
+        cluster.run(1, "vm start old");
+        assert_eq!(has_wide_reach(&cluster, &host, "old"), is_wide);
+        assert_eq!(cluster.run(1, "network show user").contains("wide reach  old"), is_wide);
+
+        cluster.run(1, "network set user --narrow old");
+        until("the running guest has lost the wide reach", LIMIT, || !has_wide_reach(&cluster, &host, "old"));
+    });
 }

@@ -106,7 +106,10 @@ fn the_last_run_of_a_warm_import_copies_only_the_newest_changes() {
     let (said, bytes) = site.import("--warm");
     assert!(said.contains("awaits last run") && bytes < DISK_BYTES * 3 / 100, "{bytes} bytes: {said}");
     let (said, _) = site.import("");
-    assert!(said.contains("is running") && !said.contains("no power-off") && said.contains("code 1"), "{said}");
+    assert!(
+        said.contains("is running") && !said.contains("no power-off") && said.contains("code 1"),
+        "{said}"
+    );
 
     shell(
         &erp,

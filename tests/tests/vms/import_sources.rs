@@ -263,7 +263,10 @@ fn a_vm_that_was_not_shut_down_is_refused() {
         fs::write(root.join("saved.xml"), xml).unwrap();
         let request = json!({ "source": root.join("saved.xml") });
         assert_rows(&report(&cluster, PLAN, &request), &[("saved.xml", "ready", "")]);
-        shell(&root, "mount -t tmpfs lib /var/lib; install -D /dev/null /var/lib/libvirt/qemu/save/saved.save");
+        shell(
+            &root,
+            "mount -t tmpfs lib /var/lib; install -D /dev/null /var/lib/libvirt/qemu/save/saved.save",
+        );
         assert_rows(&report(&cluster, IMPORT, &request), &[("saved.xml", "refused", "is suspended")]);
     });
 }

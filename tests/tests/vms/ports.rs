@@ -359,7 +359,9 @@ fn filters_return_at_once_after_a_flush_of_the_ruleset() {
                 while passed.last().unwrap_or(&began).elapsed() < Duration::from_millis(300) {
                     assert!(began.elapsed() < LIMIT, "the filter has not returned");
                     guest.send(&frame(ALL, OTHER, &[], PLAIN));
-                    passed.extend(wire.receive().iter().filter(|it| it.ends_with(MARK)).map(|_| Instant::now()));
+                    passed.extend(
+                        wire.receive().iter().filter(|it| it.ends_with(MARK)).map(|_| Instant::now()),
+                    );
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 assert!(flush.wait().unwrap().success());
@@ -382,7 +384,8 @@ fn only_the_groups_of_vms_with_the_narrow_reach_are_limited_to_dns() {
     isolated(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let servers = ["127.0.0.53", "::1"].map(|it| it.parse().unwrap()).into();
-        let limit = DnsLimit { servers, groups: 2_010_000_000..2_110_000_000, exempt: [2_010_000_007].into() };
+        let limit =
+            DnsLimit { servers, groups: 2_010_000_000..2_110_000_000, exempt: [2_010_000_007].into() };
         runtime.block_on(Bridges::default().limit_to_dns(limit)).unwrap();
 
         for (group, address, port, is_sent) in [

@@ -143,7 +143,9 @@ fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
 
     // The listed ranges contain the name server, but it lies in the hosts' subnet.
     host.succeed(&["nft", "flush ruleset"]);
-    until("the limit to DNS is back", LIMIT, || host.succeed(&["nft", "list ruleset"]).contains(&name_server));
+    until("the limit to DNS is back", LIMIT, || {
+        host.succeed(&["nft", "list ruleset"]).contains(&name_server)
+    });
     if guest_reaches(cluster, (&name_server, SERVICE_PORT)) {
         fail_run("a guest reached more than DNS at its name server");
     }

@@ -33,13 +33,18 @@ impl ClusterMap {
     /// Returns the VMs whose wide reach an admin must know of. The confirmation of format 56 takes it from the others.
     pub fn vms_with_wide_reach(&self) -> impl Iterator<Item = &Vm> {
         let keeps_it = |vm: &&Vm| self.format >= Format::V0_3 || vm.spec.uses_user_network();
-        self.vms.values().map(|vm| &**vm).filter(|vm| !vm.has_narrow_reach && !vm.is_rehearsal).filter(keeps_it)
+        self.vms
+            .values()
+            .map(|vm| &**vm)
+            .filter(|vm| !vm.has_narrow_reach && !vm.is_rehearsal)
+            .filter(keeps_it)
     }
 }
 
 pub(crate) fn change(map: &mut ClusterMap, change: &UserNetworkChange) -> Outcome {
     let old = &map.user_network.ranges;
-    let ranges = EditedList::new(old, change.ranges.clone(), &change.add_ranges, &change.remove_ranges).entries;
+    let ranges =
+        EditedList::new(old, change.ranges.clone(), &change.add_ranges, &change.remove_ranges).entries;
     if ranges.len() > MAX_USER_RANGES {
         return Err(CommandError::LimitReached { what: "private ranges".into(), limit: MAX_USER_RANGES });
     }

@@ -22,7 +22,8 @@ use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_checksum::block_checksum;
 use holdfast_types::{
-    BlockContent, BlockIndex, Duration, LOST_BLOCK, Lsn, ReplicaRef, SnapshotAnswer, SnapshotOp, Time, Version,
+    BlockContent, BlockIndex, Duration, LOST_BLOCK, Lsn, ReplicaRef, SnapshotAnswer, SnapshotOp, Time,
+    Version,
 };
 
 /// Time after which an unanswered request is sent again.
@@ -355,7 +356,8 @@ impl VersionSync {
         }));
         self.lacking = unreadable.into_iter().map(|(version, _)| version).collect();
 
-        let is_disputed = |(version, _): &mut (Version, Bytes)| source != copy && !self.may_supply(copy, version);
+        let is_disputed =
+            |(version, _): &mut (Version, Bytes)| source != copy && !self.may_supply(copy, version);
         let disputed: Vec<_> = intact.extract_if(.., is_disputed).collect();
         let supply = Supply::Differs(BlockContent::Absent);
         self.findings.extend(disputed.into_iter().map(|(version, _)| Finding { copy, version, supply }));

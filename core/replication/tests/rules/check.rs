@@ -302,12 +302,15 @@ fn answer_about_version(held: &mut Held, op: SnapshotOp) -> Option<SnapshotAnswe
         Held::Silent => return None,
     };
     let snapshot = SnapshotNumber(1);
-    let own = checksum.map(|checksum| Version { block: BlockIndex(7), first: snapshot, last: snapshot, checksum });
+    let own =
+        checksum.map(|checksum| Version { block: BlockIndex(7), first: snapshot, last: snapshot, checksum });
 
     Some(match op {
-        SnapshotOp::List { from, .. } => {
-            SnapshotAnswer::Listed { versions: own.filter(|_| from == 0).into_iter().collect(), next: 1, moves: 0 }
-        }
+        SnapshotOp::List { from, .. } => SnapshotAnswer::Listed {
+            versions: own.filter(|_| from == 0).into_iter().collect(),
+            next: 1,
+            moves: 0,
+        },
         SnapshotOp::Missing { mut versions, .. } => {
             versions.retain(|version| *held != Held::Intact || Some(*version) != own);
             SnapshotAnswer::Versions { versions, data: Vec::new() }
@@ -342,7 +345,9 @@ fn check_version(held: &mut [Held]) -> Verdict {
                     Body::ListExtents { number } => {
                         Some(Body::ExtentsReply { number, extents: vec![ExtentIndex(0)] })
                     }
-                    Body::Digest { number, .. } => Some(Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() }),
+                    Body::Digest { number, .. } => {
+                        Some(Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() })
+                    }
                     Body::Snapshot { number, op } => {
                         answer_about_version(held, op).map(|answer| Body::SnapshotReply { number, answer })
                     }

@@ -27,7 +27,9 @@ impl Reads {
 impl fmt::Display for Reads {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reason = match (self.configured, self.is_virtual_machine) {
-            (None, true) => "by default, because it is a virtual machine: its processor has the flag `hypervisor`",
+            (None, true) => {
+                "by default, because it is a virtual machine: its processor has the flag `hypervisor`"
+            }
             (None, false) => "by default, because its processor lacks the flag `hypervisor`",
             (Some(ReadCheck::Lease), true) => {
                 "as configured, although it is a virtual machine: after a pause it can return stale data"

@@ -210,11 +210,14 @@ impl<'a> Described<'a> {
             return;
         }
         if self.source.request.accept_unclean {
-            row.warnings.push("VMware has recorded no power-off. Check the guest's file systems and databases.".into());
+            row.warnings.push(
+                "VMware has recorded no power-off. Check the guest's file systems and databases.".into(),
+            );
             return;
         }
 
-        let what = "VMware has recorded no power-off, so its disks are damaged if they were copied while it ran";
+        let what =
+            "VMware has recorded no power-off, so its disks are damaged if they were copied while it ran";
         let hint = "shut the original down, and import it or a new copy of it; if it has crashed, or these files are \
                     from a snapshot of the datastore, `accept_unclean` imports them as they are";
         let error = ApiError::new(ErrorKind::Refused, what).hint(hint);

@@ -49,7 +49,8 @@ impl Context {
     }
 
     fn audit_user_network(&self, before: &UserNetwork, after: &UserNetwork) {
-        let changed = |from, to| self.audit(ClusterAction::NetworkChanged { name: USER_NETWORK.into(), from, to });
+        let changed =
+            |from, to| self.audit(ClusterAction::NetworkChanged { name: USER_NETWORK.into(), from, to });
         let ranges = |network: &UserNetwork| match &network.ranges[..] {
             [] => "no private range".to_owned(),
             some => name_some(some, MAX_NAMES),
@@ -60,7 +61,10 @@ impl Context {
 
         let narrowed: Vec<_> = before.wide_vms.iter().filter(|vm| !after.wide_vms.contains(vm)).collect();
         if !narrowed.is_empty() {
-            changed("the wide reach".into(), format!("the narrow reach for {}", name_some(narrowed, MAX_NAMES)));
+            changed(
+                "the wide reach".into(),
+                format!("the narrow reach for {}", name_some(narrowed, MAX_NAMES)),
+            );
         }
     }
 }
@@ -84,7 +88,8 @@ fn parse(text: &str, field: &'static str) -> Result<Cidr, ApiError> {
 
     if range != range.subnet() {
         let error = ApiError::new(ErrorKind::Invalid, format!("{range} is not the start of its range"));
-        let hint = format!("write {} for the whole range, or {} for one address", range.subnet(), range.address());
+        let hint =
+            format!("write {} for the whole range, or {} for one address", range.subnet(), range.address());
         return Err(error.hint(hint).field(field));
     }
     Ok(range)

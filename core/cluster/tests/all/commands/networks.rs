@@ -260,7 +260,8 @@ fn only_vms_that_used_the_built_in_network_before_the_upgrade_keep_the_wide_reac
 
 #[test]
 fn the_private_ranges_of_the_built_in_network_are_a_bounded_list() {
-    let ranges = |numbers: std::ops::Range<usize>| Vec::from_iter(numbers.map(|it| format!("10.{it}.0.0/16")));
+    let ranges =
+        |numbers: std::ops::Range<usize>| Vec::from_iter(numbers.map(|it| format!("10.{it}.0.0/16")));
     let mut map = cluster(1);
     let all = UserNetworkChange { ranges: Some(ranges(0..MAX_USER_RANGES)), ..UserNetworkChange::default() };
     ok(&mut map, change_user_network(all));

@@ -14,8 +14,8 @@ use holdfast_alarm::DeliveryMethod;
 use holdfast_api::alarms::AlarmTarget;
 use holdfast_api::networks::AddNetwork;
 use holdfast_cluster::{
-    ClusterMap, Command, DEFAULT_POOL, LoginProvider, NetworkCommand, NewCredential, PoolCommand, USER_NETWORK,
-    UserNetworkChange, VmCommand,
+    ClusterMap, Command, DEFAULT_POOL, LoginProvider, NetworkCommand, NewCredential, PoolCommand,
+    USER_NETWORK, UserNetworkChange, VmCommand,
 };
 use serde::{Deserialize, Serialize};
 
@@ -175,7 +175,8 @@ impl Settings {
         if present.is_empty() && command.is_allowed_in(planner.map.format) {
             planner.set_once(what, command);
         } else {
-            planner.warn(format!("The site had {what}. `holdfast network set {USER_NETWORK}` adds them here."));
+            planner
+                .warn(format!("The site had {what}. `holdfast network set {USER_NETWORK}` adds them here."));
         }
     }
 
