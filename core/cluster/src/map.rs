@@ -149,7 +149,7 @@ pub struct ClusterMap {
     pub spreads_over_domains: bool,
     /// The CHAP accounts by their user names.
     pub chap_accounts: BTreeMap<String, Growing<Chap>>,
-    pub user_network: Growing<crate::UserNetwork>,
+    pub user_network: crate::UserNetwork,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

@@ -50,7 +50,7 @@ pub(crate) fn change(map: &mut ClusterMap, change: &UserNetworkChange) -> Outcom
     }
 
     let has_other_ranges = ranges != *old;
-    map.user_network.make_mut().ranges = ranges;
+    map.user_network.ranges = ranges;
     let has_narrowed = narrow(map, |vm| change.narrows_all || change.narrowed.contains(&vm.id));
     Ok((SingleResult::Done, if has_other_ranges || has_narrowed { Changed::Yes } else { Changed::No }))
 }
