@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs one attempt of a test for nextest, and refuses a retry unless the previous attempt timed out (decision 0035).
+# Runs one attempt of a test for nextest, and refuses a retry unless the previous attempt timed out (docs/design/build.md#timeouts).
 #
 # nextest retries every failure. This script therefore keeps the standard error of a failed attempt, and the next
 # attempt reads it first. If it shows anything but a timeout, that attempt fails without running the test.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Chooses LLVM's passes for one crate of the profile `dev`, also for a dependency. cargo passes the compiler and its
 # arguments (.cargo/config.toml). LLVM's own pipelines take twice as long, and make the tests little faster
-# (docs/decisions/0142). Without this script, the build is only slower.
+# (docs/design/build.md#builds). Without this script, the build is only slower.
 #
 # Cargo.toml gives each crate a level:
 #   0  Drops unused functions, which are two thirds of a large crate's unit tests, and keeps variables in registers.

@@ -1,4 +1,4 @@
-// A library for LD_PRELOAD that lets the lab's servers run UEFI guests (docs/decisions/0126).
+// A library for LD_PRELOAD that lets the lab's servers run UEFI guests.
 //
 // While such a nested guest boots, QEMU 7.2's emulator raises an interrupt without its global lock, and aborts with an
 // assertion in tcg_handle_interrupt. This wrapper takes the lock.

@@ -23,7 +23,7 @@ KERNEL = ("root=/dev/vda rw console=ttyS0 quiet net.ifnames=0 mitigations=off no
           "norandmaps tsc=reliable nowatchdog kvm.halt_poll_ns=0 systemd.default_timeout_start_sec=300")
 LIMIT_SECONDS = 900
 # The servers' clocks run this many times slower than this machine's, so the servers seem that much faster
-# (docs/decisions/0106).
+# (docs/design/build.md#lab).
 SLOWDOWN = 3
 LIBFAKETIME = "/usr/$LIB/faketime/libfaketimeMT.so.1"
 

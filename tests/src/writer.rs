@@ -372,7 +372,7 @@ impl Worker {
                 None => {
                     let address = &self.plan.addresses[self.turn % self.plan.addresses.len()];
                     // Each writer has its own name, like a host. If a name has sessions on two hosts, a host
-                    // that was briefly declared down closes its own (decision 0009).
+                    // that was briefly declared down closes its own (docs/design/clients.md#sessions-after-an-outage).
                     let name = format!("iqn.2026-11.io.holdfast.writer:{}", self.plan.first);
                     Initiator::connect_as(&name, self.plan.protocol, address, REQUEST_TIMEOUT)
                 }

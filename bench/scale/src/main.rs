@@ -14,7 +14,7 @@ use std::num::NonZeroU16;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// The daemon's allocator (docs/decisions/0012).
+/// The daemon's allocator (docs/design/store.md#memory-allocation).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

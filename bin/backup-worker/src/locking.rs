@@ -1,5 +1,5 @@
 //! Decides for each operation on a repository which lock it takes, how long it waits for that lock, and whether the
-//! bandwidth limit applies (docs/decisions/0086).
+//! bandwidth limit applies (docs/design/backups.md#locks).
 
 use holdfast_backup::{Access, Error, ErrorKind, Repository, Target};
 use holdfast_worker::{Operation, report_progress};

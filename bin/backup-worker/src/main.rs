@@ -1,4 +1,4 @@
-//! `holdfast-backup-worker`, which the daemon starts for each job on a backup repository (docs/decisions/0093).
+//! `holdfast-backup-worker`, which the daemon starts for each job on a backup repository (docs/design/build.md#services).
 //! `shell/worker` describes how a worker gets its job and reports.
 #![forbid(unsafe_code)]
 
@@ -10,7 +10,7 @@ mod restore;
 use holdfast_worker::RepositoryJob;
 use std::process::ExitCode;
 
-/// The global allocator, which is the daemon's too (docs/decisions/0012).
+/// The global allocator, which is the daemon's too (docs/design/store.md#memory-allocation).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,5 +1,5 @@
 //! The command tree as a whole: its aliases, the groups of `--help`, and the suggestion after a mistyped
-//! command (docs/decisions/0115).
+//! command (docs/design/api.md#grammar).
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory};

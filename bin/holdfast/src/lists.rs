@@ -1,4 +1,4 @@
-//! The lists that a `set` command replaces, extends or shortens (docs/decisions/0115).
+//! The lists that a `set` command replaces, extends or shortens (docs/design/api.md#grammar).
 
 use crate::failure::Failure;
 use crate::output;

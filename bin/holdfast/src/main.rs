@@ -68,7 +68,7 @@ use global::{Context, Global};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// The global allocator. mimalloc needs less CPU time per write than glibc's allocator (docs/decisions/0012).
+/// The global allocator. mimalloc needs less CPU time per write than glibc's allocator (docs/design/store.md#memory-allocation).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

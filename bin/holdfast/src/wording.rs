@@ -1,5 +1,5 @@
 //! Adapts the server's texts to the command line. It writes the server's defaults into `--help`, and replaces the field
-//! names in its messages with flags (decision 0119).
+//! names in its messages with flags (docs/design/api.md#defaults-and-dangers).
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};

@@ -8,7 +8,7 @@ export type Method = "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
 /** The collections whose objects have names. A name can pass to another object at any time. */
 type Named = "alarm-targets" | "api-tokens" | "backup-policies" | "backup-targets" | "backups" | "hosts" | "images" | "login-providers" | "networks" | "pools" | "rules" | "users" | "vms" | "volumes";
 export type ObjectPath = `/${Named}/id:${string}`;
-/** The path of a change. It compiles only if `objectPath` has addressed its object (decision 0178). */
+/** The path of a change. It compiles only if `objectPath` has addressed its object (docs/design/api.md#clients). */
 export type Path = ObjectPath | `/${Collection}` | `/${Collection}?${string}` | `/${Exclude<Collection, Named>}/${string}`;
 
 /** A request. With `shown`, the host refuses it if that object has changed since. */

@@ -1,4 +1,4 @@
-//! The duty to thaw a guest's file systems (docs/decisions/0151).
+//! The duty to thaw a guest's file systems (docs/design/failover.md#thaws).
 //!
 //! The duty is recorded before the guest is asked to freeze, and only its confirmation or a reset ends it. A guest that
 //! this agent has not booted may have been frozen by another daemon, so it is thawed too.

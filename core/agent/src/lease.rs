@@ -1,8 +1,8 @@
-//! Leases, which keep a guest from running on after its VM was restarted elsewhere (docs/decisions/0073).
+//! Leases, which keep a guest from running on after its VM was restarted elsewhere (docs/design/failover.md#leases).
 //!
 //! The daemon renews each process's lease while no other host can be about to restart its VM. The watchdog, a process
 //! that outlives the daemon, freezes a guest whose lease has ended. Only the leader's newest map begins a lease.
-//! A lease has no end if nobody could start the VM elsewhere (docs/decisions/0100).
+//! A lease has no end if nobody could start the VM elsewhere (docs/design/failover.md#leases).
 
 use crate::HEARTBEAT_TIMEOUT;
 use crate::agent::assigned_processes;

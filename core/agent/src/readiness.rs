@@ -1,4 +1,4 @@
-//! Finds out when a guest is ready for the VMs that start after it (docs/decisions/0132).
+//! Finds out when a guest is ready for the VMs that start after it (docs/design/failover.md#start-order).
 
 use crate::Action;
 use holdfast_cluster::{ClusterMap, Readiness, StartGraph, Vm};

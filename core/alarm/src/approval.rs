@@ -1,5 +1,5 @@
 //! The approval of planned work, as the guards share it through the cluster map. `core/guard` decides what an approval
-//! covers (docs/decisions/0107).
+//! covers (docs/design/guard.md#approvals).
 
 use alloc::string::String;
 use core::fmt;

@@ -1,4 +1,4 @@
-//! The encoding of problem codes by name (docs/decisions/0036).
+//! The encoding of problem codes by name (docs/design/control-plane.md#formats).
 //!
 //! During an upgrade, a host may receive a code that it does not know. It keeps the name and writes it back
 //! unchanged. The registry only compares codes for equality, so old and new hosts compute the same registry.

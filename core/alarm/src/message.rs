@@ -1,7 +1,7 @@
 //! Decides which alarm notifications to send, and when.
 //!
 //! Alarms raised close together share one message. An alarm that is only an effect of another alarm gets no
-//! message of its own, provided that the other one is sent (docs/decisions/0102).
+//! message of its own, provided that the other one is sent (docs/design/alarms.md#health).
 
 use crate::causes::{can_explain, stands_for};
 use crate::flapping::{is_calm, is_known_relapse};

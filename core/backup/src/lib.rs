@@ -1,6 +1,6 @@
 //! The types that the daemon and the backup worker exchange: targets, backups and errors.
 //!
-//! `shell/backup` reads and writes repositories. The daemon does not link it (docs/decisions/0093).
+//! `shell/backup` reads and writes repositories. The daemon does not link it (docs/design/build.md#services).
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

@@ -1,4 +1,4 @@
-//! The descriptions of whole clusters in a repository, and the choice of which to keep (docs/decisions/0116).
+//! The descriptions of whole clusters in a repository, and the choice of which to keep (docs/design/backups.md#restoring-a-site).
 
 use crate::{Backup, Error, Manifest};
 use alloc::{collections::BTreeMap, string::String, vec, vec::Vec};

@@ -1,7 +1,7 @@
 //! The checksums of all formats. Data blocks have XXH3, cut to 32 bits. Holdfast's own structures and iSCSI digests
 //! have crc32c (RFC 3720 appendix B.4, "CRC-32/ISCSI").
 //!
-//! A checksum only detects damage. Equal checksums never prove that two blocks are equal (docs/decisions/0061).
+//! A checksum only detects damage. Equal checksums never prove that two blocks are equal (docs/design/store.md#checksums).
 //!
 //! This is a separate crate because the underlying libraries need `std` to detect CPU features, and the rest
 //! of the core does not.

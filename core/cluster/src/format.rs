@@ -2,7 +2,7 @@
 //!
 //! Hosts are upgraded one at a time, so the control plane temporarily runs two builds. Whatever needs a new
 //! format waits until every host supports it and an operator has confirmed it. The map then records the agreed
-//! format, and an older build rejects the map with an explicit error (docs/decisions/0036 and 0143).
+//! format, and an older build rejects the map with an explicit error (docs/design/control-plane.md#formats).
 
 use crate::ClusterMap;
 use alloc::{collections::BTreeMap, vec::Vec};

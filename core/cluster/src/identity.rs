@@ -1,4 +1,4 @@
-//! The identities of objects. An ID is never given to a second object of its type (docs/decisions/0170).
+//! The identities of objects. An ID is never given to a second object of its type (docs/design/api.md#identities).
 //!
 //! Most records have an ID of their own. The objects that the map stores only by name get theirs from one table,
 //! [`AssignedIds`], which follows every command. No handler of a command needs to know about it. The table is empty before

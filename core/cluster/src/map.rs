@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 /// Fields are serialised in declaration order, so a new field must go at the end. Its default must encode as
 /// zeros (0, false, `None`, empty), because fields missing from an older map are read as zeros. Other values
 /// may be proposed only after the cluster has agreed on the [`Format`] that adds the field. The records
-/// of objects gain fields in the same way, so a fact about one object belongs in its record (docs/decisions/0077).
+/// of objects gain fields in the same way, so a fact about one object belongs in its record (docs/design/control-plane.md#the-map).
 ///
 /// Only a record that is stored as [`Growing`] can gain a field. All others cannot, such as `SegmentInfo`, `Session`,
 /// `Tombstone`, `Chap`, `Retention` and `Smart`. The tests `samples::` refuse such a field.

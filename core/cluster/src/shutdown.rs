@@ -1,4 +1,4 @@
-//! The shutdown of the whole cluster: its record in the map, and what the hosts tell each other (docs/decisions/0133).
+//! The shutdown of the whole cluster: its record in the map, and what the hosts tell each other (docs/design/control-plane.md#shutdown).
 //!
 //! The hosts execute a shutdown themselves (holdfast-agent). The record only keeps the leader from reacting to it.
 

@@ -1,5 +1,5 @@
 //! The cluster's uptime, which protects snapshots, backups and the bin from a wrong wall clock
-//! (docs/decisions/0062). The leader raises it in steps; this module says how large they are.
+//! (docs/design/snapshots.md#clocks). The leader raises it in steps; this module says how large they are.
 
 use crate::{ClusterMap, UnixSeconds};
 use holdfast_types::{Snapshot, Uptime};

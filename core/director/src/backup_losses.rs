@@ -1,4 +1,4 @@
-//! Says which protection a change to backup policies or targets gives up (docs/decisions/0113).
+//! Says which protection a change to backup policies or targets gives up (docs/design/backups.md#policies).
 //!
 //! The functions compare the map before the change with the map after it, so they need not know the command.
 

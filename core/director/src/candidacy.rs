@@ -1,4 +1,4 @@
-//! Decides when a voter may stand for election: only after a pre-vote (Ongaro's dissertation, 9.6; decision 0047).
+//! Decides when a voter may stand for election: only after a pre-vote (Ongaro's dissertation, 9.6; docs/design/control-plane.md#elections).
 //!
 //! A candidate raises its term, and a higher term deposes the leader even if the candidate gets no vote. A voter
 //! that merely misses the leader's messages must therefore not stand. It first asks the others whether they have a

@@ -1,5 +1,5 @@
 //! Paces the moves that no fault forces: misplaced copies, balancing, and the evacuation of failing disks
-//! (docs/decisions/0057 and 0180).
+//! (docs/design/copies.md#balancing).
 
 use crate::stays::Stays;
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Decides whether VMs fit, before a request adds memory or stops a guest in order to start it (docs/decisions/0153).
+//! Decides whether VMs fit, before a request adds memory or stops a guest in order to start it (docs/design/failover.md#room).
 //!
 //! The check plays the request on a copy of the map, with the scheduler's own placement and order.
 

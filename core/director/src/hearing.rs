@@ -1,4 +1,4 @@
-//! Rules for a deaf host, which receives no heartbeats from a majority of the voters (decision 0047).
+//! Rules for a deaf host, which receives no heartbeats from a majority of the voters (docs/design/control-plane.md#elections).
 //!
 //! Heartbeats arrive on connections that other hosts open, while consensus uses connections that the leader
 //! opens. A leader whose host drops incoming connections could therefore commit that all other hosts are

@@ -1,5 +1,5 @@
 //! Marks hosts as down or up. A host is down if it is silent, and also if it answers but does not serve
-//! (docs/decisions/0072).
+//! (docs/design/control-plane.md#hosts-that-do-not-serve).
 
 use crate::Decision;
 use alloc::collections::BTreeMap;

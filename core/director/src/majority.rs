@@ -1,5 +1,5 @@
 //! The clock of the leader's timers. It runs only while the control plane works, because no absent host can report
-//! back at other times (docs/decisions/0100).
+//! back at other times (docs/design/failover.md#shared-faults).
 
 use alloc::collections::BTreeSet;
 use holdfast_cluster::ClusterMap;

@@ -1,4 +1,4 @@
-//! Starts the moves of [`Plan`], one at a time, and only in a calm cluster (docs/decisions/0131).
+//! Starts the moves of [`Plan`], one at a time, and only in a calm cluster (docs/design/failover.md#mover).
 //!
 //! Requests and failures are in the map. The mover keeps only timers, and a daemon that has lost them waits longer.
 

@@ -1,7 +1,7 @@
 //! Plans the migrations that no fault forces: those that mend a rule, return a VM after maintenance, or balance the
 //! hosts' memory. The plan depends on the map alone; `mover.rs` says when its next move starts.
 //!
-//! Promise: every move lowers one potential, so no sequence of moves is a circle (docs/decisions/0131).
+//! Promise: every move lowers one potential, so no sequence of moves is a circle (docs/design/failover.md#mover).
 
 use crate::HostIndex;
 use crate::host_index::HostLoad;

@@ -1,4 +1,4 @@
-//! Decides whether any one failure domain may fail, and otherwise names what is missing (docs/decisions/0184).
+//! Decides whether any one failure domain may fail, and otherwise names what is missing (docs/design/control-plane.md#the-promise).
 //!
 //! The promise means that no acknowledged write is lost, that I/O continues, and that all VMs with high availability
 //! return without an operator. Volumes with one copy are exempt, unless such a VM needs them.

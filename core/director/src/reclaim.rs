@@ -1,4 +1,4 @@
-//! Deletes recovery points early, on a disk that is short of space, if its pool allows that (decision 0064).
+//! Deletes recovery points early, on a disk that is short of space, if its pool allows that (docs/design/snapshots.md#reclaiming-space).
 
 use alloc::collections::BTreeMap;
 use alloc::{format, string::String, vec::Vec};

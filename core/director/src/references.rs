@@ -1,4 +1,4 @@
-//! Finds the references to an object that end with its deletion (docs/decisions/0172).
+//! Finds the references to an object that end with its deletion (docs/design/failover.md#tags-and-domains).
 //!
 //! References hold identities, so a new object of the same name inherits none of them. Each function reads the map from
 //! before the deletion.

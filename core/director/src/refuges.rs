@@ -1,4 +1,4 @@
-//! Plans the failover of a whole failure domain as soon as its first host is down (docs/decisions/0184).
+//! Plans the failover of a whole failure domain as soon as its first host is down (docs/design/control-plane.md#the-promise).
 //!
 //! The hosts of a domain seldom die at the same instant. Placed host by host, the small VMs of the first could take the
 //! only room for a large VM of the second. Each VM therefore goes to its refuge: the host that it gets if all fail at once.

@@ -1,5 +1,5 @@
 //! Decides when and where a backup is rehearsed, when the rehearsal gives way, and what it has proved
-//! (docs/decisions/0114). All intervals count the cluster's uptime, so a wrong clock changes nothing.
+//! (docs/design/backups.md#rehearsals). All intervals count the cluster's uptime, so a wrong clock changes nothing.
 
 use crate::HostIndex;
 use crate::host_index::HostLoad;

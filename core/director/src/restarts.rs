@@ -1,4 +1,4 @@
-//! Keeps room for the next start of each VM whose restart or rollback waits for its guest (docs/decisions/0153).
+//! Keeps room for the next start of each VM whose restart or rollback waits for its guest (docs/design/failover.md#room).
 //!
 //! A guest may ignore the request for days. The room therefore does not count as assigned memory. Every start avoids it
 //! if it can, and no migration takes it. It never keeps off a VM that has failed, or one of a higher priority.

@@ -1,4 +1,4 @@
-//! Decides which of two rooms leads when only the link between them is broken (docs/decisions/0182).
+//! Decides which of two rooms leads when only the link between them is broken (docs/design/control-plane.md#two-rooms).
 //!
 //! The tie-breaker relays nothing then, so only the leader's room can commit, and it takes over all segments and VMs. The
 //! rules here keep the lead in a room that has the data. They never affect safety: a stale copy serves nothing, whoever

@@ -1,4 +1,4 @@
-//! The one check of the placement rules (docs/decisions/0130). Starts, failovers, migrations and all predictions
+//! The one check of the placement rules (docs/design/failover.md#rules). Starts, failovers, migrations and all predictions
 //! ask [`HostIndex::wishes`] what the rules say about each host for one VM.
 
 use crate::HostIndex;

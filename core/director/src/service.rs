@@ -1,4 +1,4 @@
-//! A daemon's check of itself, whose result goes into its heartbeats (docs/decisions/0072).
+//! A daemon's check of itself, whose result goes into its heartbeats (docs/design/control-plane.md#hosts-that-do-not-serve).
 //!
 //! The check counts its own rounds, not the time. Load or a pause that slows all threads alike is therefore no fault.
 

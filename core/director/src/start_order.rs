@@ -1,4 +1,4 @@
-//! Holds VMs back until their predecessors are ready, and counts their waits (docs/decisions/0132).
+//! Holds VMs back until their predecessors are ready, and counts their waits (docs/design/failover.md#start-order).
 //!
 //! The map records how long each VM has waited. Every host times the waits, so a new leader loses no time. A restart
 //! of all daemons loses one step at most. No wall clock takes part.

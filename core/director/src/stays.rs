@@ -1,4 +1,4 @@
-//! Finds the VMs that have stayed on their host for long enough that copies should follow them (docs/decisions/0139).
+//! Finds the VMs that have stayed on their host for long enough that copies should follow them (docs/design/copies.md#locality).
 //!
 //! Every start and every migration makes a new process, so the age of the process is the length of the stay. Only the
 //! leader measures it. A new leader therefore waits longer, and never less.

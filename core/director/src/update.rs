@@ -1,4 +1,4 @@
-//! Chooses the steps of an update of the hosts (docs/decisions/0140).
+//! Chooses the steps of an update of the hosts (docs/design/control-plane.md#updates).
 //!
 //! ```text
 //! Checking > Refreshing > Preparing > Draining > Rebooting > Settling > Returning

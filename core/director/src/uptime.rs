@@ -1,4 +1,4 @@
-//! Counts the cluster's uptime with the monotonic clock (docs/decisions/0062).
+//! Counts the cluster's uptime with the monotonic clock (docs/design/snapshots.md#clocks).
 //!
 //! The uptime rises by one step at a time, however long the last step is ago. A time without a leader therefore
 //! does not count, and nothing that was stamped just before a step looks much older than it is.

@@ -1,8 +1,8 @@
-//! Chooses the voters of a cluster that has more hosts than votes (docs/decisions/0072).
+//! Chooses the voters of a cluster that has more hosts than votes.
 //!
 //! A voter that stays away gives its vote to a live host. A healthy voter does so only if that spreads the votes better
 //! over the failure domains. A cluster that spreads over its domains also withholds votes, so that no domain has half of
-//! them (docs/decisions/0182).
+//! them (docs/design/control-plane.md#two-rooms).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

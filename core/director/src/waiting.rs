@@ -1,4 +1,4 @@
-//! Gives the VMs that wait for a start their hosts in a [`HostIndex`], in the scheduler's order (docs/decisions/0153).
+//! Gives the VMs that wait for a start their hosts in a [`HostIndex`], in the scheduler's order (docs/design/failover.md#room).
 //!
 //! Promise: a migration that is checked against such an index keeps none of these VMs off, by its memory or by a rule.
 //! Each waiting VM is placed once, so build the index once per map.

@@ -246,7 +246,7 @@ pub enum ClientKind {
     /// The daemon's own helpers, and QEMU processes that were started without a socket of their own. They can
     /// open every volume, and name their process in the export name.
     Trusted,
-    /// The QEMU process with this ID. It can open only the disks and CD-ROMs of its VM (docs/decisions/0054).
+    /// The QEMU process with this ID. It can open only the disks and CD-ROMs of its VM (docs/design/vms.md#disk-sockets).
     Vm(ProcessId),
 }
 

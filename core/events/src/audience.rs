@@ -1,4 +1,4 @@
-//! The role that may see each kind of event (docs/decisions/0167).
+//! The role that may see each kind of event (docs/design/security.md#audit-trail).
 //!
 //! An event needs the role of the list or the action about which it tells. The kind decides, because it is all that the
 //! events of earlier versions have. A test demands that every kind is listed here.

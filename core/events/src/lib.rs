@@ -1,4 +1,4 @@
-//! The events that a host logs, with their texts (docs/decisions/0079).
+//! The events that a host logs, with their texts (docs/design/alarms.md#events).
 //!
 //! A new event is a variant and a match arm in the file of its family. A new `kind` word also needs a place in
 //! `audience.rs`. Scripts and `tools/diagnose` read these words, so they never change. This crate does not store events

@@ -1,4 +1,4 @@
-//! The events that the API's server logs for all endpoints alike (docs/decisions/0167).
+//! The events that the API's server logs for all endpoints alike (docs/design/security.md#audit-trail).
 //!
 //! They hold no query, body or error message, because each of these can quote a secret.
 

@@ -1,4 +1,4 @@
-//! Decides which changes an approval of planned work covers, and how the hosts share approvals (docs/decisions/0107).
+//! Decides which changes an approval of planned work covers, and how the hosts share approvals (docs/design/guard.md#approvals).
 
 use crate::{Author, Fingerprint, Process, Version};
 use alloc::string::String;

@@ -1,4 +1,4 @@
-//! Keeps the runs of the package manager that strangers have started (docs/decisions/0162).
+//! Keeps the runs of the package manager that strangers have started (docs/design/guard.md#strangers).
 //!
 //! A package explains its own files, whoever has made it. So the run itself is the finding, and one run with a thousand
 //! files is one finding.

@@ -1,4 +1,4 @@
-//! The guard's journal: a hash chain of what happened on a host, which other hosts copy (docs/decisions/0070).
+//! The guard's journal: a hash chain of what happened on a host, which other hosts copy (docs/design/guard.md#witnesses).
 //!
 //! An entry holds no file content and no argument of a command.
 

@@ -1,4 +1,4 @@
-//! The decisions of `holdfast guard` (docs/decisions/0068).
+//! The decisions of `holdfast guard` (docs/design/guard.md#separate-program).
 //!
 //! - [`ProcessTable`] knows the lineage of every process, also after it has exited.
 //! - [`PendingWrites`] and [`LinkAuthors`] join changes of files and network interfaces to their authors.

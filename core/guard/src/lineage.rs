@@ -5,7 +5,7 @@
 //!
 //! The kernel also reports an exit for a process that lives on: one that executes a set-id program, a program with file
 //! capabilities, or a program that it may not read (`begin_new_exec` in fs/exec.c). That record lies between the exec and
-//! the mapping of the program, so only this one mapping cancels an exit (docs/decisions/0161).
+//! the mapping of the program, so only this one mapping cancels an exit (docs/design/guard.md#lineage).
 
 use crate::{Author, Certainty, Process};
 use alloc::collections::{BTreeMap, BTreeSet};

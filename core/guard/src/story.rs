@@ -1,4 +1,4 @@
-//! Groups findings by the person or the process behind them, and ranks them by that author (docs/decisions/0162).
+//! Groups findings by the person or the process behind them, and ranks them by that author (docs/design/guard.md#strangers).
 //!
 //! A stranger is an author whom no approval expected, and of whom this host has accepted neither approved work nor code
 //! of root.

@@ -1,4 +1,4 @@
-//! The rules by which a host witnesses the guard of another host (docs/decisions/0070).
+//! The rules by which a host witnesses the guard of another host (docs/design/guard.md#witnesses).
 
 use crate::budget::DailyBudget;
 use crate::{Entry, Fingerprint, PAGE_ENTRIES, RecordKind};

@@ -1,4 +1,4 @@
-//! The problems that guests and clients experience. They are found without a known cause (docs/decisions/0102).
+//! The problems that guests and clients experience. They are found without a known cause (docs/design/alarms.md#health).
 
 use crate::HealthFacts;
 use crate::segments::name_list;

@@ -1,4 +1,4 @@
-//! Reports a failure domain whose hosts are all down as one problem, from which theirs follow (docs/decisions/0183).
+//! Reports a failure domain whose hosts are all down as one problem, from which theirs follow (docs/design/alarms.md#health).
 //!
 //! Once its alarm is raised, the problem lasts until the last host is back. Otherwise each host that boots slowly would get
 //! a message of its own.

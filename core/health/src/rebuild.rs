@@ -1,4 +1,4 @@
-//! Estimates when the missing copies are rebuilt and the evacuations have ended (docs/decisions/0137).
+//! Estimates when the missing copies are rebuilt and the evacuations have ended (docs/design/copies.md#rebuilds).
 //!
 //! Each host watches how fast this work shrinks in its own map, so the estimate costs no message. The map shows only
 //! whole copies. There is no estimate before the first one is finished, or when the next one is long overdue.

@@ -1,5 +1,5 @@
 //! Reports the boots that nobody asked for. They share one alarm, which is sent again for each later boot
-//! (docs/decisions/0152). A wall clock can hide only the boots of format 54, which the map does not number.
+//! (docs/design/alarms.md#unplanned-boots). A wall clock can hide only the boots of format 54, which the map does not number.
 
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 use core::cmp::Reverse;

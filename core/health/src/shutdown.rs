@@ -1,4 +1,4 @@
-//! The problems of a cluster that shuts down, or has just resumed (docs/decisions/0133).
+//! The problems of a cluster that shuts down, or has just resumed (docs/design/control-plane.md#shutdown).
 
 use crate::segments::name_list;
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};

@@ -122,7 +122,7 @@ fn mixing_losses(map: &ClusterMap, stale: &StaleVolumes, hosts: &str) -> Vec<Str
     BTreeSet::from_iter(stale.values().filter_map(|it| it.mixing)).into_iter().filter_map(sentence).collect()
 }
 
-/// Returns sentences on the harm that the records of departures can neither show nor exclude (docs/decisions/0145).
+/// Returns sentences on the harm that the records of departures can neither show nor exclude (docs/design/copies.md#salvage).
 fn unrecorded_losses(map: &ClusterMap, stale: &StaleVolumes, hosts: &str) -> Vec<String> {
     let mut in_parts = Vec::new();
     let mut with_quorum = Vec::new();

@@ -1,4 +1,4 @@
-//! Estimates the remaining time of a task from its recent progress (docs/decisions/0188).
+//! Estimates the remaining time of a task from its recent progress.
 //!
 //! The progress leaps when a task resumes or skips work, and it pauses when a connection is lost. Neither says anything
 //! about the rest, so steps whose rate is far from the median do not count.

@@ -1,4 +1,4 @@
-//! The problems for which an update waits, those that it excuses, and its own (docs/decisions/0140).
+//! The problems for which an update waits, those that it excuses, and its own (docs/design/control-plane.md#updates).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, vec::Vec};

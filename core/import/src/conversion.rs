@@ -1,4 +1,4 @@
-//! Describes a VM to `virt-v2v-in-place`, and judges what that tool reports (docs/decisions/0189).
+//! Describes a VM to `virt-v2v-in-place`, and judges what that tool reports (docs/design/vms.md#guest-preparation).
 //!
 //! Version 2.2 names the prepared hardware only in its messages. A guest can influence them, and then harms only itself.
 

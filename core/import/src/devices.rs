@@ -1,6 +1,6 @@
 //! The disks and interfaces of a source by their names, and the operator's choice to leave some out.
 //!
-//! A name never applies to more than one VM, because `scsi0:1` of another VM may hold data (docs/decisions/0186).
+//! A name never applies to more than one VM, because `scsi0:1` of another VM may hold data (docs/design/vms.md#sources).
 
 use crate::{Choice, Description, DiskSource, Refusal, printable};
 use alloc::{format, string::String, vec, vec::Vec};

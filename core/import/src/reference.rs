@@ -1,4 +1,4 @@
-//! Decides where the path of a disk leads, when a VMX file or a VMDK descriptor names one (docs/decisions/0187).
+//! Decides where the path of a disk leads, when a VMX file or a VMDK descriptor names one (docs/design/vms.md#sources).
 //!
 //! The one rule: the folder, with all links resolved, must lie below the source that the operator has named. A datastore
 //! is recognised only by its name or UUID, never by its files, because two datastores often have the same paths.

@@ -3,12 +3,12 @@
 //!
 //! After a write is aborted, the initiator may write the same blocks again, possibly over another path. The
 //! abort is therefore confirmed only when the volume has answered the write. By then the write has either
-//! finished or can never take effect (docs/decisions/0034). An abort does not wait for reads.
+//! finished or can never take effect (docs/design/clients.md#abandoned-sessions). An abort does not wait for reads.
 //!
 //! A reset is confirmed only when the volume has answered all earlier requests. If resets appeared to succeed
 //! during an outage, the initiator would repeat them and then fail its commands (Linux after five attempts).
 //! An initiator whose abort or reset gets no response instead logs in again, for as long as necessary
-//! (docs/decisions/0033).
+//! (docs/design/clients.md#aborts-and-resets).
 //!
 //! A reset ends RESERVE (6), and gives the volume's initiators on all gateways a unit attention. Their commands run
 //! to completion, because aborting them would use up their retries during an outage. A cold reset also closes all

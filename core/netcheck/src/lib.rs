@@ -1,4 +1,4 @@
-//! Gives network faults a name (docs/decisions/0076).
+//! Gives network faults a name (docs/design/control-plane.md#network-probes).
 //!
 //! Each host watches its devices ([`DeviceWatch`]), looks for a second user of its address ([`AddressWatch`]) and pings
 //! the other hosts ([`Pinger`]). The leader's [`Judge`] orders rounds of probe frames on the guest networks, collects

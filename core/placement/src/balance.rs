@@ -1,4 +1,4 @@
-//! Chooses the copies that move from fuller disks to emptier ones (docs/decisions/0057).
+//! Chooses the copies that move from fuller disks to emptier ones (docs/design/copies.md#balancing).
 //!
 //! Segments are thin, so only an upper bound of their size is known. A move is planned only if it is right for
 //! every size up to that bound: the target stays emptier than the source was, and the source stays fuller than

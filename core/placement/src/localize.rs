@@ -1,4 +1,4 @@
-//! Chooses the copies that move to the host of their VM (docs/decisions/0139).
+//! Chooses the copies that move to the host of their VM (docs/design/copies.md#locality).
 //!
 //! A move must leave the fills of both its disks so close to all others that [`crate::balance`] has no reason for a
 //! further move. This holds whatever the copy's real size and the errors of the reports, so the two planners never undo

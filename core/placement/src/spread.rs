@@ -1,4 +1,4 @@
-//! The rule that says which hosts may hold the copies of one segment (docs/decisions/0179).
+//! The rule that says which hosts may hold the copies of one segment (docs/design/copies.md#failure-domains).
 //!
 //! No host holds two copies. With failure domains, no domain holds a write quorum either. If a pool has too few domains
 //! for that, the copies are spread as evenly as its hosts allow.

@@ -1,7 +1,7 @@
 //! Logs fences in all segments of a volume (replication.md H13, W2). Sessions, reservations, snapshots and migrations
 //! share this step.
 //!
-//! Each owner gets one request for many segments, and paces them itself (docs/decisions/0147). It soon answers with
+//! Each owner gets one request for many segments, and paces them itself (docs/design/clients.md#fences). It soon answers with
 //! those that are committed, and is asked again for the rest.
 
 use crate::{Context, Order};

@@ -1,5 +1,5 @@
 //! A host's procedures that protect data, as state machines. The daemon and the simulator drive the same ones
-//! (docs/decisions/0080).
+//! (docs/design/build.md#procedures).
 //!
 //! A procedure decides the order of its steps, their time limits and their retries. Its driver puts it into a
 //! [`Running`], executes each [`Order`] once, and returns the [`Answer`]. A procedure may be dropped between any two

@@ -1,8 +1,8 @@
-//! The task of a rollback (docs/decisions/0058). It keeps the current state as a snapshot, claims the space, and
+//! The task of a rollback (docs/design/snapshots.md#rollbacks). It keeps the current state as a snapshot, claims the space, and
 //! then overwrites the blocks that differ from the wanted snapshot.
 //!
 //! An attempt may end anywhere. The next one compares the same two snapshots, and so repeats the same writes
-//! (docs/decisions/0155).
+//! (docs/design/snapshots.md#rollbacks).
 
 use crate::{Context, Procedure, Reply};
 use alloc::vec::Vec;

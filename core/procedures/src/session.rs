@@ -4,7 +4,7 @@
 //! the volume (replication.md R9, H13). As with all other I/O, the session waits without a timeout.
 //!
 //! Stale sessions are earlier sessions of the same nexus, and unused sessions under the initiator's other
-//! ISIDs (docs/decisions/0034).
+//! ISIDs (docs/design/clients.md#abandoned-sessions).
 
 use crate::fencing::Fences;
 use crate::running::RETRY_DELAY;

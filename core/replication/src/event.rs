@@ -110,7 +110,7 @@ pub enum ReplicationEvent {
     StoreRefused { replica: ReplicaRef, reason: holdfast_types::StoreRefusal },
 }
 
-/// A broken invariant of the replication (docs/decisions/0159). The host that finds it need not be at fault.
+/// A broken invariant of the replication (docs/design/copies.md#broken-invariants). The host that finds it need not be at fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Breach {
     /// A gap in a log, or a falling epoch (I4).

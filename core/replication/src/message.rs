@@ -336,7 +336,7 @@ pub enum SegmentOp {
         len: u32,
     },
     /// Makes whole blocks as if the segment had never written or discarded them. A rollback uses this to make lost
-    /// blocks unreadable again (docs/decisions/0146).
+    /// blocks unreadable again (docs/design/copies.md#lost-segments).
     Unwrite {
         offset: u64,
         len: u64,

@@ -1,4 +1,4 @@
-//! The limits on the requests of a VM's disk. QEMU enforces them (docs/decisions/0191).
+//! The limits on the requests of a VM's disk. QEMU enforces them (docs/design/vms.md#disk-limits).
 
 use core::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,5 @@
 //! The settings of a VM and of its network ports. The cluster map, the API, the hosts and backups all use these
-//! types (docs/decisions/0078).
+//! types (docs/design/vms.md#settings-and-devices).
 //!
 //! The map stores fields by position, and backups store them by name. A new field of [`VmSettings`] therefore goes at
 //! the end, has a default that encodes as zeros, and needs `#[serde(default)]`. The types inside it cannot grow, and

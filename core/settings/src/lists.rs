@@ -1,4 +1,4 @@
-//! The rule by which a change replaces, extends or shortens a list of names (docs/decisions/0115).
+//! The rule by which a change replaces, extends or shortens a list of names (docs/design/api.md#grammar).
 
 use alloc::{string::String, vec::Vec};
 

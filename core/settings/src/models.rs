@@ -1,4 +1,4 @@
-//! The disk controllers and network adapters that a guest can have, and what each can do (docs/decisions/0124).
+//! The disk controllers and network adapters that a guest can have, and what each can do (docs/design/vms.md#controllers).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,5 @@
 //! The clean stop of a disk. It writes the committed data back, and then saves the extent table in the journal. The
-//! next start reads that table instead of all pages (docs/decisions/0096).
+//! next start reads that table instead of all pages (docs/design/store.md#clean-stops).
 //!
 //! The table is valid only while no page changes, so writeback stops permanently before the table is saved. Appends
 //! continue. The table is left out if the ring lacks room for it, or if a lost page still waits for its replacement.

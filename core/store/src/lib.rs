@@ -11,7 +11,7 @@
 //! - Damage to four adjacent blocks costs at most the copies whose data they held (`recovery/mod.rs`).
 //! - Every block that the store returns has passed its checksum.
 //! - A failed write or flush fails the disk permanently, unless the write only lacked space (`no_space.rs`).
-//! - A [`StoreBreach`] fails the disk too, and nothing is written after it (docs/decisions/0159).
+//! - A [`StoreBreach`] fails the disk too, and nothing is written after it (docs/design/copies.md#broken-invariants).
 //!
 //! The store does not decide what to replicate or repair.
 //!

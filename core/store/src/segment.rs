@@ -94,7 +94,7 @@ pub(crate) struct Segment {
     pub marked: Lsn,
     pub incomplete_since: Option<Lsn>,
     /// Upper bound on the LSNs of the discards for which this copy has no tombstone. Any absent block may have
-    /// been discarded as late as this (docs/decisions/0049).
+    /// been discarded as late as this (docs/design/copies.md#block-lsns).
     pub floor: Lsn,
     pub repeats: DedupState,
     pub log: VecDeque<LogEntry>,

@@ -1,4 +1,4 @@
-//! Serialised records that can gain fields in later versions (docs/decisions/0036).
+//! Serialised records that can gain fields in later versions (docs/design/control-plane.md#formats).
 //!
 //! Postcard is not self-describing, so each value is prefixed with its length. An older build skips unknown
 //! trailing fields, and a newer build reads zeros for missing fields. New fields must go at the end, and

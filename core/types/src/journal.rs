@@ -1,5 +1,5 @@
 //! The part of a disk's journal that its copies and their snapshots take, even while they hold no data. A store
-//! measures it, and the control plane refuses what would not fit (docs/decisions/0149).
+//! measures it, and the control plane refuses what would not fit (docs/design/store.md#headroom).
 
 use serde::{Deserialize, Serialize};
 

@@ -148,11 +148,11 @@ pub struct Lineage {
     pub last: SnapshotNumber,
     /// The snapshots in ascending order of their numbers.
     pub snapshots: Vec<Growing<Snapshot>>,
-    /// The last snapshot that reads `origin`, once the clone is flattened (docs/decisions/0067).
+    /// The last snapshot that reads `origin`, once the clone is flattened (docs/design/snapshots.md#flattening).
     pub flattened_after: Option<SnapshotNumber>,
     /// Number of salvages and recoveries that may have lost acknowledged writes.
     pub salvages: u32,
-    /// The segments that had no copy left and were created again, by index (docs/decisions/0146).
+    /// The segments that had no copy left and were created again, by index (docs/design/copies.md#lost-segments).
     pub lost: BTreeMap<u32, Growing<LostSegment>>,
 }
 

@@ -87,7 +87,7 @@ impl UnixSeconds {
 }
 
 /// Seconds that the control plane's leaders have counted with their monotonic clocks. No wall clock affects it.
-/// It stands still while the cluster is off, and while nothing depends on it (docs/decisions/0062).
+/// It stands still while the cluster is off, and while nothing depends on it (docs/design/snapshots.md#clocks).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Uptime(pub u64);
 

@@ -23,7 +23,7 @@ pub const SEGMENT_BLOCKS: u32 = (SEGMENT_BYTES / BLOCK_BYTES as u64) as u32;
 /// Extents in a segment.
 pub const SEGMENT_EXTENTS: u32 = (SEGMENT_BYTES / EXTENT_BYTES as u64) as u32;
 /// The extent after a segment's data. In a clone it holds one bit for each block, set once the block has been
-/// discarded. An absent block whose bit is clear is read from the clone's origin (docs/decisions/0056).
+/// discarded. An absent block whose bit is clear is read from the clone's origin (docs/design/snapshots.md#clones).
 pub const DISCARD_EXTENT: ExtentIndex = ExtentIndex(SEGMENT_EXTENTS);
 /// Blocks that a log record can address: the segment's data and [`DISCARD_EXTENT`].
 pub const STORED_BLOCKS: u32 = SEGMENT_BLOCKS + EXTENT_BLOCKS;

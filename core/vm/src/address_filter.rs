@@ -1,4 +1,4 @@
-//! Decides which addresses QEMU may reach, and thus a guest on the built-in network (decision 0081).
+//! Decides which addresses QEMU may reach, and thus a guest on the built-in network (docs/design/vms.md#built-in-network).
 //!
 //! Every filter denies the subnets in which a host of the cluster has an address. A narrow one also denies the private
 //! ranges that no admin has listed. A filter knows no ports, so the host limits the name servers to DNS by other means.

@@ -118,7 +118,7 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
         line.interface(launch, interface, boot_index(launch, Boot::Interface(position)));
     }
 
-    // A guest must not run before the watchdog knows its process (docs/decisions/0073).
+    // A guest must not run before the watchdog knows its process (docs/design/failover.md#leases).
     line.flag("-S");
     if launch.incoming {
         line.add("-incoming", "defer");

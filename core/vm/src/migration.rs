@@ -5,7 +5,7 @@
 //! complete state and resumes the guest only on command.
 //!
 //! QEMU resumes the source by itself if it thinks that the migration has failed. It must never think so while the
-//! target can finish, so the source waits for no answer, and sends nothing after the guest's state (docs/decisions/0160).
+//! target can finish, so the source waits for no answer, and sends nothing after the guest's state (docs/design/clients.md#the-source-of-a-migration).
 //!
 //! Source: qapi/migration.json of QEMU 7.2.
 

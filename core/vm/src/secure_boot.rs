@@ -1,4 +1,4 @@
-//! Turns Secure Boot on or off in a file of UEFI variables (docs/decisions/0126).
+//! Turns Secure Boot on or off in a file of UEFI variables (docs/design/vms.md#secure-boot).
 //!
 //! The firmware checks signatures only if its variables have a platform key, so choosing a Secure Boot build of the
 //! firmware is not enough. The file has EDK II's layout (`VariableFormat.h` of MdeModulePkg). A guest can write anything

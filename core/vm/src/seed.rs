@@ -4,7 +4,7 @@
 //! yields the same bytes. User input is validated and written as JSON, which is also valid YAML. A value
 //! therefore cannot inject other settings.
 //!
-//! Talos and Ignition read the same disk. A Windows answer file becomes a CD instead (docs/decisions/0175).
+//! Talos and Ignition read the same disk. A Windows answer file becomes a CD instead (docs/design/snapshots.md#first-boot-data).
 //!
 //! Source: cloud-init's reference, "NoCloud", "Users and groups", "Vendor-data" and "Networking config version 2".
 

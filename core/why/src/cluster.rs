@@ -1,4 +1,4 @@
-//! Finds the fault that matters most in a cluster, or on one host, at some time (docs/decisions/0109 and 0165).
+//! Finds the fault that matters most in a cluster, or on one host, at some time (docs/design/alarms.md#why).
 //!
 //! Outages, events and problems all become faults with a problem code. The table of codes says which fault follows from
 //! which. The remaining faults are ranked without the flight recorders, because the leading fault selects their data.

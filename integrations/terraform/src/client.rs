@@ -257,7 +257,7 @@ fn connector(ca_file: &str) -> Result<TlsConnector> {
     if roots.is_empty() {
         return Err(unusable(&"it has no certificate"));
     }
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/decisions/0193)")]
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/design/build.md#libraries)")]
     let config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
     Ok(Arc::new(config).into())
 }

@@ -3,7 +3,7 @@
 //! A random secret goes into a file before the request, and the file is removed once a state has the object. The
 //! `Idempotency-Key` comes from that secret. Only the apply after a killed one can therefore get the first answer again,
 //! and take the object over. If the answer under a key is of no use any more, the next key of the series is tried
-//! (docs/decisions/0176).
+//! (docs/design/api.md#terraform).
 
 use crate::client::{Session, escaped, random_key, sha256};
 use crate::error::{Error, ErrorKind, Result};

@@ -67,7 +67,7 @@ pub async fn serve(parent: u32) -> Result<()> {
 /// Makes a certificate for this run, and returns it also in the form that the handshake needs.
 fn identity() -> (TlsAcceptor, String) {
     let made = rcgen::generate_simple_self_signed(["localhost".into()]).expect("the system has randomness");
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/decisions/0193)")]
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/design/build.md#libraries)")]
     let mut config = rustls::ServerConfig::builder()
         .with_no_client_auth()
         .with_single_cert(vec![made.cert.der().clone()], made.signing_key.into())

@@ -1,4 +1,4 @@
-//! Reading and replacing the first-boot data of a VM (docs/decisions/0175).
+//! Reading and replacing the first-boot data of a VM (docs/design/snapshots.md#first-boot-data).
 
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::vms::CloudInit;

@@ -1,4 +1,4 @@
-//! The dangers of a route, and the question that a client asks because of them (decision 0119).
+//! The dangers of a route, and the question that a client asks because of them (docs/design/api.md#defaults-and-dangers).
 //!
 //! The server executes a dangerous request like any other. The record tells clients when to ask a person first.
 

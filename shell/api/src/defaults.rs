@@ -1,4 +1,4 @@
-//! The values that the server gives to omitted fields while it parses a request (decision 0119).
+//! The values that the server gives to omitted fields while it parses a request (docs/design/api.md#defaults-and-dangers).
 //!
 //! A client leaves such a field at zero or empty, and [`is_unset`] then keeps it out of the request.
 

@@ -1,4 +1,4 @@
-//! Disk images and ISOs from which VMs are created, and their upload (docs/decisions/0121).
+//! Disk images and ISOs from which VMs are created, and their upload (docs/design/vms.md#images).
 
 use crate::bin::Deleted;
 use crate::danger::Danger;

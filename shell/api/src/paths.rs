@@ -1,5 +1,5 @@
 //! The objects that the parameters of a path name. The rules for IDs, revisions and absent objects follow from an
-//! endpoint's path, so a new endpoint has them without a declaration (docs/decisions/0171).
+//! endpoint's path, so a new endpoint has them without a declaration (docs/design/api.md#paths).
 
 use crate::cluster::ObjectType;
 use crate::endpoint::Verb;

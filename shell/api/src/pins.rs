@@ -1,4 +1,4 @@
-//! Keeps all requests of a command on the objects that it first saw (decision 0178).
+//! Keeps all requests of a command on the objects that it first saw (docs/design/api.md#clients).
 //!
 //! A name can pass to another object while a question is open, or while a command waits. A client with [`Pins`]
 //! therefore reads each named object once, and addresses it by `id:ID` from then on. It keeps the name if the answer

@@ -1,6 +1,6 @@
 //! The current load of hosts and VMs, and how well the VMs are protected.
 //!
-//! Load changes all the time, so it is neither in the cluster map nor in the watch stream (docs/decisions/0120).
+//! Load changes all the time, so it is neither in the cluster map nor in the watch stream (docs/design/alarms.md#load).
 
 use crate::endpoint::{Empty, Endpoint, Scope};
 use crate::ha::HaStatus;

@@ -1,4 +1,4 @@
-//! Copies of a server's snapshot files, index files and packs of folders on this host (docs/decisions/0111).
+//! Copies of a server's snapshot files, index files and packs of folders on this host (docs/design/backups.md#failed-downloads).
 //!
 //! A file's name is its hash, so a copy is never out of date, and a torn copy is noticed. Jobs therefore share the folder
 //! without a lock. The copies are encrypted like the originals. Only the server's listing says which files exist.

@@ -4,7 +4,7 @@
 //! may use one repository at the same time. The crate knows nothing of volumes, schedules or retention.
 //!
 //! Every call blocks. Do not use or drop a [`Repository`] inside an asynchronous task.
-//! docs/decisions/0059-backups-use-restics-format.md explains the design.
+//! docs/design/backups.md#the-repository explains the design.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Restic's locks (docs/decisions/0086).
+//! Restic's locks (docs/design/backups.md#locks).
 //!
 //! A job holds its lock for as long as the lock's file exists. Restic and Holdfast both delete a stale lock of
 //! Holdfast before they work against it, so a wrong clock can fail a job, but cannot let it publish.

@@ -1,4 +1,4 @@
-//! Measuring and freeing the space of a repository (docs/decisions/0086).
+//! Measuring and freeing the space of a repository (docs/design/backups.md#locks).
 //!
 //! Pruning must write a lock and a new index before it can delete anything. The reserve keeps room for that.
 

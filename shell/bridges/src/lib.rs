@@ -1,4 +1,4 @@
-//! Connects taps to this host's Linux bridges and Open vSwitch bridges, and filters their frames (decision 0074).
+//! Connects taps to this host's Linux bridges and Open vSwitch bridges, and filters their frames (docs/design/vms.md#port-filters).
 //!
 //! Guarantees:
 //! - A tap is raised only after its filter is loaded, and its bridge has it in the right VLANs.

@@ -3,7 +3,7 @@
 //!
 //! Postcard is not self-describing, so new enum variants must be appended. A top-level value may also grow
 //! only at its end, by fields whose default encodes as zeros. An older build ignores unknown trailing bytes,
-//! and a newer build reads missing fields as zeros (docs/decisions/0036).
+//! and a newer build reads missing fields as zeros (docs/design/control-plane.md#formats).
 //!
 //! The version byte is the [`Format`] that a build must support to read the value.
 

@@ -159,7 +159,7 @@ impl Control {
 
             // Mark this host's vote for itself as uncommitted, so that it must win a new election. Otherwise
             // openraft would resume the stored leadership. If the database was restored from an older copy,
-            // the host would then reuse log IDs that its peers already have (decision 0046).
+            // the host would then reuse log IDs that its peers already have (docs/design/control-plane.md#elections).
             if let Some(vote) = loaded.vote.as_mut().filter(|vote| vote.leader_id.node_id == raft_id(host)) {
                 vote.committed = false;
             }

@@ -1,4 +1,4 @@
-//! The speed of the control plane's disks, from which its time limits follow (docs/decisions/0101).
+//! The speed of the control plane's disks, from which its time limits follow (docs/design/control-plane.md#slow-system-disks).
 
 use crate::store::{SLOW_WRITE, WriteMonitor};
 use holdfast_types::HostId;

@@ -1,4 +1,4 @@
-//! The runtime of openraft: tokio without its short time limits (docs/decisions/0101).
+//! The runtime of openraft: tokio without its short time limits (docs/design/control-plane.md#slow-system-disks).
 //!
 //! openraft 0.9 gives an append as long as its heartbeat interval, and a vote as long as its election timeout. Both
 //! include the peer's flush, so a slow disk would look dead. `network.rs` sets the real limits.

@@ -1,4 +1,4 @@
-//! The server's defaults in words, for `--help`, the OpenAPI document and the console's forms (decision 0119).
+//! The server's defaults in words, for `--help`, the OpenAPI document and the console's forms (docs/design/api.md#defaults-and-dangers).
 //!
 //! Each text is made from the value that the server applies. A description names it as `$copies`, for example.
 

@@ -1,7 +1,7 @@
 //! The services of a host: disks, sessions, VMs, snapshots, backups, alarms, requests between hosts, and the event log.
 //!
 //! [`Shared`] holds what every service needs. Each service owns its state, and [`services::Services`] lists them.
-//! The modules form layers (docs/decisions/0117).
+//! The modules form layers (docs/design/build.md#services).
 //! This crate knows nothing of HTTP (see shell/server), and shell/daemon starts its tasks.
 #![forbid(unsafe_code)]
 

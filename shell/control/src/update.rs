@@ -1,4 +1,4 @@
-//! Leads an update of the hosts while this host is the leader, and describes its progress (docs/decisions/0140).
+//! Leads an update of the hosts while this host is the leader, and describes its progress (docs/design/control-plane.md#updates).
 //!
 //! holdfast-director chooses the steps. Each host executes its own orders (`membership/update_orders.rs`).
 

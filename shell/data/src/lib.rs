@@ -1,4 +1,4 @@
-//! The data threads. Each is a shard: it runs one engine with its own disks, ring and sockets (docs/decisions/0091).
+//! The data threads. Each is a shard: it runs one engine with its own disks, ring and sockets (docs/design/store.md#shards).
 //!
 //! The control thread sends commands through [`DataHandle`] and receives [`Report`]s.
 

@@ -1,7 +1,7 @@
 //! Adaptive busy polling: decides whether to poll briefly for work before sleeping. Waking a sleeping CPU
 //! takes longer than a disk flush, and happens several times per write. However, an idle host must not use
 //! CPU time, and unsuccessful polling takes time from the host's VMs. The thread therefore polls only where
-//! polling has recently found work (docs/decisions/0013).
+//! polling has recently found work (docs/design/store.md#polling).
 
 use holdfast_types::Duration;
 

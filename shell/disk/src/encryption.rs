@@ -1,4 +1,4 @@
-//! Finds out whether dm-crypt lies below a device or a file, and recognises a LUKS header (docs/decisions/0169).
+//! Finds out whether dm-crypt lies below a device or a file, and recognises a LUKS header (docs/design/copies.md#encrypted-disks).
 //!
 //! This module only reads. It sees through partitions, loop devices, LVM and RAID. It does not see a drive's own
 //! encryption, or the devices of a file system that manages them itself, such as Btrfs or ZFS.

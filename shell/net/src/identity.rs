@@ -313,7 +313,7 @@ pub(crate) fn roots(authority: &CertificateDer<'static>) -> Result<Arc<RootCertS
 }
 
 /// Returns the crypto provider for all of TLS.
-#[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/decisions/0193)")]
+#[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/design/build.md#libraries)")]
 pub(crate) fn provider() -> CryptoProvider {
     ring::default_provider()
 }

@@ -1,4 +1,4 @@
-//! The key with which a host joins, and the proof that a requester holds it (docs/decisions/0166).
+//! The key with which a host joins, and the proof that a requester holds it (docs/design/security.md#credentials).
 //!
 //! The key is on the disk before the cluster hears of it, so an interrupted join can be repeated with the same key. Each
 //! token gets its own key, so a later join never revives a key that the cluster has revoked.

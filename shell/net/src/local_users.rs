@@ -1,4 +1,4 @@
-//! Decides which accounts of this host may use a TCP port that has no authentication (decision 0081).
+//! Decides which accounts of this host may use a TCP port that has no authentication (docs/design/security.md#local-accounts).
 //!
 //! A client with any address of this host is admitted only if the kernel names an admitted owner for its socket.
 //! Clients on other hosts, or in other network namespaces, are not judged here.

@@ -1,4 +1,4 @@
-//! Carries the bytes of one local socket over several streams to another host, on threads of their own (decision 0138).
+//! Carries the bytes of one local socket over several streams to another host, on threads of their own (docs/design/vms.md#streams).
 //!
 //! The streams take turns. A stream reads a chunk from the socket, passes the turn on, and then encrypts and sends that
 //! chunk. The other host writes the chunks in the same order. Its socket therefore gets a prefix of the bytes, whichever

@@ -1,4 +1,4 @@
-//! The sockets over which QEMU processes reach their disks (docs/decisions/0054).
+//! The sockets over which QEMU processes reach their disks (docs/design/vms.md#disk-sockets).
 //!
 //! Each process has a socket in its own directory, so the daemon knows who connects. The daemon's helpers use
 //! [`holdfast_nbd_client::TRUSTED_SOCKET`] instead, which a sandboxed QEMU cannot see.

@@ -60,7 +60,7 @@ impl Process {
         })
     }
 
-    /// Returns true if the switchover could make QEMU abort (docs/decisions/0124). The guest must be paused for it, so
+    /// Returns true if the switchover could make QEMU abort (docs/design/vms.md#controllers). The guest must be paused for it, so
     /// that no further request can fail.
     async fn may_have_failed_pvscsi_request(&self) -> Result<bool, CommandError> {
         if self.launch().disks.iter().all(|disk| disk.bus != DiskBus::Pvscsi) {

@@ -1,4 +1,4 @@
-//! The archive of hourly totals, from which the charts of up to a year are drawn (docs/decisions/0120).
+//! The archive of hourly totals, from which the charts of up to a year are drawn (docs/design/alarms.md#load).
 //!
 //! Finished hours go to a second ring. That ring overwrites records in the order of their writing, so no date can
 //! delete anything. The current hour has a small file of its own, which is replaced every minute. A crash or a

@@ -11,7 +11,7 @@
 //!
 //! The recorder does not interpret its records (core/why does) and does not duplicate the event log.
 //!
-//! See docs/formats.md for the format and docs/decisions/0042 for the rationale.
+//! See docs/formats.md for the format and docs/design/alarms.md#flight-recorder for the rationale.
 #![forbid(unsafe_code)]
 
 mod archive;

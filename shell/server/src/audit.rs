@@ -1,4 +1,4 @@
-//! Keeps the audit trail of the API (docs/decisions/0167). Every request of the table of routes gets a [`Trail`].
+//! Keeps the audit trail of the API (docs/design/security.md#audit-trail). Every request of the table of routes gets a [`Trail`].
 //!
 //! A handler may describe its change with an event of its own. If it does not, the trail logs the request, so no handler
 //! can forget that. The trail also logs failures, refusals, reads of sensitive data, and both ends of each WebSocket.

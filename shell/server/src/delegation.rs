@@ -1,4 +1,4 @@
-//! Applies the limits of operators and of roles on a tag to requests, and words the denials (docs/decisions/0168).
+//! Applies the limits of operators and of roles on a tag to requests, and words the denials (docs/design/security.md#delegates).
 //!
 //! core/director decides. Each proposal of such a caller passes [`Context::check_effect`], so a new operation cannot
 //! exceed a share or undo a protection of data either. The handlers ask about tasks, alarms and the turns of policies.

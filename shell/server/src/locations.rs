@@ -1,4 +1,4 @@
-//! Hides the locations of backup targets from callers whose roles are all limited to tags (docs/decisions/0167).
+//! Hides the locations of backup targets from callers whose roles are all limited to tags (docs/design/security.md#audit-trail).
 //!
 //! An error of a repository names its location, and travels on as text in tasks, alarms, events and explanations. Every
 //! response to such a caller therefore passes this filter. A text ends at the location, because the cause that follows

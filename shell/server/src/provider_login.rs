@@ -1,4 +1,4 @@
-//! The browser's side of a login at an OpenID Connect provider: the authorization code flow with PKCE (decision 0128).
+//! The browser's side of a login at an OpenID Connect provider: the authorization code flow with PKCE (docs/design/security.md#login-providers).
 //!
 //! No host stores a login that has begun. Its `state` is signed together with a random cookie, so any host can finish
 //! it, but only for the same browser. The nonce and the PKCE verifier are derived from the state with the same key.

@@ -1,4 +1,4 @@
-//! Enforces roles, including those that are limited to the VMs of a tag (docs/decisions/0129).
+//! Enforces roles, including those that are limited to the VMs of a tag (docs/design/security.md#roles-on-a-tag).
 //!
 //! Every request passes [`check_role`] and [`Context::admit`] before its handler runs, and before a stored response is
 //! replayed. The declaration of its endpoint decides what is checked, and by default the endpoint is closed to a

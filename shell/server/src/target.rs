@@ -1,4 +1,4 @@
-//! Finds the objects that a request's path names, and holds the request to them (docs/decisions/0171).
+//! Finds the objects that a request's path names, and holds the request to them (docs/design/api.md#paths).
 //!
 //! Handlers see only names. This module translates `id:ID` into a name, checks `If-Match`, and makes the request's first
 //! change depend on both. It also decides whether a handler's "not found" means that the object is gone.

@@ -1,4 +1,4 @@
-//! Refuses a request body with a field that its endpoint would ignore, at any depth (docs/decisions/0168). The same
+//! Refuses a request body with a field that its endpoint would ignore, at any depth (docs/design/api.md#endpoints). The same
 //! holds for the parameters of a query.
 //!
 //! The body's schema decides, and not its type. Several types are also part of responses and backups, whose readers

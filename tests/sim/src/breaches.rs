@@ -1,4 +1,4 @@
-//! Imitates bugs that break an invariant (docs/decisions/0159). Only scripted tests use these, never a random seed.
+//! Imitates bugs that break an invariant (docs/design/copies.md#broken-invariants). Only scripted tests use these, never a random seed.
 
 use crate::failure::Failure;
 use crate::world::World;

@@ -171,7 +171,7 @@ impl Disk {
         Some(block)
     }
 
-    /// Returns true if no superblock can be read. The store then takes the whole disk for failed (docs/decisions/0144).
+    /// Returns true if no superblock can be read. The store then takes the whole disk for failed (docs/design/copies.md#failed-disks).
     pub fn has_lost_superblocks(&self) -> bool {
         SUPERBLOCK_OFFSETS
             .iter()
@@ -206,7 +206,7 @@ impl Disk {
     }
 
     /// Like [`Disk::lose_block_in`], but does nothing if the block may belong to the journal's last batch. After a crash,
-    /// no store can tell such damage from an interrupted write (docs/decisions/0095).
+    /// no store can tell such damage from an interrupted write (docs/design/store.md#echoes).
     pub fn lose_older_block_in(&mut self, bytes: Range<u64>, rng: &mut Rng) -> Option<u64> {
         let block = self.used_block_in(bytes, rng)?;
         if self.recent_writes.iter().flatten().any(|written| written.contains(&block)) {

@@ -52,6 +52,6 @@ pub use options::{FaultKind, FormatPlan, Options};
 pub use run::{Summary, run_seed};
 pub use world::World;
 
-/// The global allocator, which is the daemon's too (docs/decisions/0012).
+/// The global allocator, which is the daemon's too (docs/design/store.md#memory-allocation).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

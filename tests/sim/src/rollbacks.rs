@@ -1,4 +1,4 @@
-//! Rolls volumes back while their clients keep running, with the daemon's procedure (docs/decisions/0058).
+//! Rolls volumes back while their clients keep running, with the daemon's procedure (docs/design/snapshots.md#rollbacks).
 //!
 //! This file stands in for the worker process.
 //!

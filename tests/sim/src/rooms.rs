@@ -1,4 +1,4 @@
-//! Two rooms and a tie-breaker (docs/decisions/0181). Copies move within their rooms, and one room may be lost for good.
+//! Two rooms and a tie-breaker (docs/design/copies.md#exchanges). Copies move within their rooms, and one room may be lost for good.
 //!
 //! The hosts with disks alternate between the rooms, and all volumes have two copies.
 

@@ -1,4 +1,4 @@
-//! Tests that a host stays alive for the others while the rest of its daemon is blocked (docs/decisions/0053).
+//! Tests that a host stays alive for the others while the rest of its daemon is blocked (docs/design/control-plane.md#the-liveness-thread).
 
 use holdfast_tests::preload::FlushFaults;
 use holdfast_tests::process::{ChildGuard, CpuWaits, Signal, StoppedThread, binary};

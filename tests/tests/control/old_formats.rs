@@ -1,4 +1,4 @@
-//! Tests that the data directory of a development build is refused and left alone (docs/decisions/0036).
+//! Tests that the data directory of a development build is refused and left alone (docs/design/control-plane.md#formats).
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::succeed;

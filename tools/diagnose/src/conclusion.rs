@@ -1,4 +1,4 @@
-//! Puts the conclusion of `holdfast why` at the top of a report (docs/decisions/0109).
+//! Puts the conclusion of `holdfast why` at the top of a report (docs/design/alarms.md#why).
 //!
 //! A daemon has drawn the conclusion from events, alarms and flight recorders. It replaces what the rules make of
 //! Holdfast's own lines. The causes in other logs stay, because they may say what lies behind it.

@@ -1,6 +1,6 @@
 //! Chooses the verdict of a report and words its headline.
 //!
-//! The first sentence says what failed, where and when, or that nothing is known to have failed (docs/decisions/0163).
+//! The first sentence says what failed, where and when, or that nothing is known to have failed (docs/design/alarms.md#selection).
 //! "No sign of an incident" requires timestamped lines in the window, files that were read whole, and no line anywhere
 //! that reports an error or repeats a warning.
 

@@ -59,7 +59,7 @@ pub fn given_option<'a>(matches: &ArgMatches, options: &[(&str, &'a str)]) -> Op
     options.iter().find(|(id, _)| is_given(id)).map(|(_, long)| *long)
 }
 
-/// The common verbs that have a second spelling (docs/decisions/0115).
+/// The common verbs that have a second spelling (docs/design/api.md#grammar).
 pub const ALIASES: [(&str, &str); 4] =
     [("create", "add"), ("add", "create"), ("ls", "list"), ("rm", "delete")];
 

@@ -1,4 +1,4 @@
-//! Serves one backup to one client, whose connection is the worker's standard input (docs/decisions/0089).
+//! Serves one backup to one client, whose connection is the worker's standard input (docs/design/backups.md#single-files).
 
 mod export;
 mod files;

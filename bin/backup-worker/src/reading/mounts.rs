@@ -1,7 +1,7 @@
 //! Decides which device has the files of each mount point in a guest's fstab(5).
 //!
 //! `guestfish` takes `/dev/vdc` for the third disk of the backup, whatever its slot and bus were. This module resolves
-//! such names from the backup's description instead, and refuses those that are uncertain (docs/decisions/0112).
+//! such names from the backup's description instead, and refuses those that are uncertain (docs/design/backups.md#single-files).
 
 use holdfast_api::backup_files::escape;
 use holdfast_backup::Manifest;

@@ -1,4 +1,4 @@
-//! A host's part in the shutdown of the whole cluster, and in the next start (docs/decisions/0133).
+//! A host's part in the shutdown of the whole cluster, and in the next start (docs/design/control-plane.md#shutdown).
 //!
 //! The hosts pass the order to each other, and each keeps the deadline by its own monotonic clock. A shutdown therefore
 //! needs neither its client, nor a leader, nor a majority. The order lives only in memory, so it ends with the power.

@@ -1,4 +1,4 @@
-//! The chain of people and API tokens behind a credential (docs/decisions/0166).
+//! The chain of people and API tokens behind a credential (docs/design/security.md#credentials).
 //!
 //! An admin who creates a user, a password, a grant or a token may later act through it. Everything that is created in this
 //! way therefore names her too. The chain is copied at the creation, so removing a link in its middle hides nobody.

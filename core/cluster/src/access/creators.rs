@@ -1,4 +1,4 @@
-//! The creators of credentials. A credential is any way into the cluster (docs/decisions/0166).
+//! The creators of credentials. A credential is any way into the cluster (docs/design/security.md#credentials).
 //!
 //! A single table serves all kinds, because the records of join tokens, grants and the CHAP account cannot grow. A
 //! credential has no recorded creator if it was created before format 55.

@@ -1,4 +1,4 @@
-//! Local users, and the grants that give roles to them and to the people of login providers (docs/decisions/0127).
+//! Local users, and the grants that give roles to them and to the people of login providers (docs/design/security.md#sessions).
 //!
 //! A session stores who has logged in, but no role. [`People::rights_of`] yields the roles at each request.
 

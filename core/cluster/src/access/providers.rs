@@ -1,4 +1,4 @@
-//! The OpenID Connect providers at which people log in (docs/decisions/0128).
+//! The OpenID Connect providers at which people log in (docs/design/security.md#login-providers).
 
 use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::{ClusterMap, CommandError, MAX_LOGIN_PROVIDERS, ObjectType, SingleResult};

@@ -1,5 +1,5 @@
 //! Finds the objects on which a caller has a role. A role on a tag reaches the VMs that have the tag now, also in the
-//! bin, with their disks, tasks, alarms and backups (docs/decisions/0129).
+//! bin, with their disks, tasks, alarms and backups (docs/design/security.md#roles-on-a-tag).
 
 use crate::{ClusterMap, ObjectType, Rights, Role, Subject, Vm};
 use alloc::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! The rights of a caller: a role in the whole cluster, and roles on the VMs of single tags (docs/decisions/0129).
+//! The rights of a caller: a role in the whole cluster, and roles on the VMs of single tags (docs/design/security.md#roles-on-a-tag).
 
 use crate::Role;
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! The knowledge of which backups in a target can be trusted (docs/decisions/0085).
+//! The knowledge of which backups in a target can be trusted (docs/design/backups.md#damage).
 //!
 //! Any job may report damage. A check then finds the affected backups, and only a check can clear the damage.
 

@@ -1,4 +1,4 @@
-//! The backups that a target must have, because the cluster has not deleted them (docs/decisions/0085).
+//! The backups that a target must have, because the cluster has not deleted them (docs/design/backups.md#damage).
 //!
 //! A backup enters the ledger after it was stored or listed, and is released before it is deleted. A crash between the two
 //! steps thus never looks like a lost backup.

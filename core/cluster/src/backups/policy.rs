@@ -1,4 +1,4 @@
-//! Backup policies, and the plans that follow from them for each subject (docs/decisions/0088).
+//! Backup policies, and the plans that follow from them for each subject (docs/design/backups.md#policies).
 
 use crate::{BackupState, ClusterMap, Format, MAX_TASKS, Moment, Schedule, Subject, UnixSeconds};
 use alloc::collections::BTreeSet;

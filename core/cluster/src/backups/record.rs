@@ -42,7 +42,7 @@ pub struct BackupTarget {
     /// The ID of the repository. Another repository at the location is refused.
     pub repository: String,
     pub integrity: Growing<crate::Integrity>,
-    /// Known damage. It pauses retention and pruning until a check has passed (docs/decisions/0063).
+    /// Known damage. It pauses retention and pruning until a check has passed (docs/design/backups.md#damage).
     pub damage: Option<Growing<BackupDamage>>,
     /// True if the repository had backups when it was added.
     pub had_backups: bool,

@@ -1,4 +1,4 @@
-//! Rehearsals, which prove a VM's last backup by booting a temporary copy of it (docs/decisions/0114).
+//! Rehearsals, which prove a VM's last backup by booting a temporary copy of it (docs/design/backups.md#rehearsals).
 //!
 //! A rehearsal is a restore whose task owns the copy, so the copy is deleted however the task ends. A task that ends
 //! without a verdict says nothing about the backup, and counts as postponed.

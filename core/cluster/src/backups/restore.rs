@@ -1,4 +1,4 @@
-//! The state of a running restore, which lets any host continue it (docs/decisions/0087).
+//! The state of a running restore, which lets any host continue it (docs/design/backups.md#restores).
 //!
 //! A restore in place holds its volumes as a rollback does, so an unfinished one leaves them read-only.
 

@@ -1,5 +1,5 @@
 //! The records for the restore of a whole site: the state of a target's description, and the objects that have
-//! inherited another cluster's backups (docs/decisions/0116).
+//! inherited another cluster's backups (docs/design/backups.md#restoring-a-site).
 
 use crate::apply::{Changed, Outcome};
 use crate::format::{Format, Handling};

@@ -1,4 +1,4 @@
-//! The encryption of disks, as their hosts report it (docs/decisions/0169).
+//! The encryption of disks, as their hosts report it (docs/design/copies.md#encrypted-disks).
 //!
 //! A locked disk has the state [`DiskState::Silent`], so every rule waits for it as for a host that is down. The report
 //! only tells operators the reason.

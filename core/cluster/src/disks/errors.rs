@@ -1,4 +1,4 @@
-//! Decides what becomes of a disk that has reported an error (replication.md H21, docs/decisions/0144).
+//! Decides what becomes of a disk that has reported an error (replication.md H21, docs/design/copies.md#failed-disks).
 //!
 //! The error may pass. The disk's copies therefore count as absent, not as lost, until an operator gives the disk up.
 //! If a segment waits for the disk, its host opens it again as after a power cut. If the other disks can spare it, it

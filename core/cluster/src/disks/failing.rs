@@ -1,5 +1,5 @@
 //! Recognises disks that are about to fail, and decides whether one may be evacuated automatically
-//! (docs/decisions/0057).
+//! (docs/design/copies.md#balancing).
 
 use crate::segments::replace::admits;
 use crate::volumes::space::Room;

@@ -1,4 +1,4 @@
-//! Decides whether disks can take more copies and snapshots (docs/decisions/0149).
+//! Decides whether disks can take more copies and snapshots (docs/design/store.md#headroom).
 //!
 //! A copy takes room in its disk's journal and memory on its host, even while it holds no data. Writes would stop
 //! without either, so the commands that add copies or snapshots are refused well before. Copies are refused first,

@@ -1,4 +1,4 @@
-//! The recovery points that hold space on a disk which is short of it (decision 0064).
+//! The recovery points that hold space on a disk which is short of it (docs/design/snapshots.md#reclaiming-space).
 //!
 //! The map does not know the size of a snapshot. The disk's host measures it, and reports the result.
 

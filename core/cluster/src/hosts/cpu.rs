@@ -1,4 +1,4 @@
-//! The CPUs of hosts, and the CPU models that guests get (docs/decisions/0103).
+//! The CPUs of hosts, and the CPU models that guests get (docs/design/vms.md#cpu-models).
 
 use crate::ClusterMap;
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Failure domains: the racks or rooms whose hosts may fail together (docs/decisions/0179).
+//! Failure domains: the racks or rooms whose hosts may fail together (docs/design/copies.md#failure-domains).
 //!
 //! The names alone only spread the votes, as in version 0.1. Everything here is empty or false until an operator turns
 //! [`ClusterMap::spreads_over_domains`] on.

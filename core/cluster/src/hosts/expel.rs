@@ -1,4 +1,4 @@
-//! Expels a host that may be in an intruder's hands (docs/decisions/0083).
+//! Expels a host that may be in an intruder's hands (docs/design/security.md#expulsion).
 
 use crate::apply::{Changed, Outcome};
 use crate::segments::apply::lost::declare_lost;

@@ -1,4 +1,4 @@
-//! The length of the leases under which a host's guests may run (docs/decisions/0100).
+//! The length of the leases under which a host's guests may run (docs/design/failover.md#leases).
 //!
 //! A host that is cut off keeps the leases that it last knew of. A command that shortens them therefore records the
 //! former ones. Those count until the host confirms the change, or an operator confirms that the host is off.

@@ -1,5 +1,5 @@
 //! The record of whether a host serves. A heartbeat alone proves only that one of its threads runs
-//! (docs/decisions/0072).
+//! (docs/design/control-plane.md#hosts-that-do-not-serve).
 
 use alloc::vec::Vec;
 use core::fmt;

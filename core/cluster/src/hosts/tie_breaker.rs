@@ -1,4 +1,4 @@
-//! Tie-breakers, and the default number of copies (docs/decisions/0134).
+//! Tie-breakers, and the default number of copies (docs/design/control-plane.md#tie-breakers).
 //!
 //! A tie-breaker is a host that only votes. It says so when it joins, and never changes. Missing disks make no
 //! tie-breaker, because the disks of a new host may be yet to come.

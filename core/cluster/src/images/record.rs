@@ -48,7 +48,7 @@ pub fn image_stem(image: &str) -> String {
     format!("image-{image}")
 }
 
-/// The hardware of a VM without its identity (docs/decisions/0174).
+/// The hardware of a VM without its identity (docs/design/snapshots.md#templates).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Template {
     pub settings: Growing<VmSettings>,

@@ -14,7 +14,7 @@ pub enum NetworkCommand {
     Create(Growing<Network>),
     /// Deletes a network that no VM uses.
     Delete { name: String },
-    /// Changes a network's device or VLANs (docs/decisions/0173).
+    /// Changes a network's device or VLANs (docs/design/vms.md#networks).
     Change { name: String, change: Growing<NetworkChange> },
     /// Changes what guests reach from the built-in network. Since format 56.
     ChangeUser(Growing<crate::UserNetworkChange>),

@@ -4,7 +4,7 @@
 //! Each rule that keeps VMs apart is checked by itself. Checking several at once would be graph colouring.
 //!
 //! Only the VMs that rules name can cause a refusal. Those with a rule's tag come and go, so their contradictions are
-//! reported instead (docs/decisions/0172). So are those that arise when a host changes its failure domain.
+//! reported instead (docs/design/failover.md#tags-and-domains). So are those that arise when a host changes its failure domain.
 
 use crate::{
     BoundRule, ClusterMap, MAX_APART_VMS, MAX_GROUP_VMS, MAX_RULE_MEMBERS, Rule, RuleBook, RuleKind, Vm,

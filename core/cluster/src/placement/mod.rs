@@ -1,5 +1,5 @@
 //! The operator's wishes about which host runs a VM: rules, balancing, and the return after maintenance.
-//! core/director acts on them (docs/decisions/0130 and 0131).
+//! core/director acts on them (docs/design/failover.md#rules).
 
 pub(crate) mod apply;
 pub(crate) mod book;

@@ -29,7 +29,7 @@ impl Rule {
         self.vms.contains(&vm.history) || !self.tags.is_disjoint(&vm.labels.tags)
     }
 
-    /// Returns true if the rule's meaning changes with the hosts' failure domains (docs/decisions/0183).
+    /// Returns true if the rule's meaning changes with the hosts' failure domains (docs/design/failover.md#tags-and-domains).
     pub fn uses_domains(&self) -> bool {
         self.by_domain || !self.domains.is_empty()
     }

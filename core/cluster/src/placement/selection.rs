@@ -1,4 +1,4 @@
-//! Finds the VMs that each rule selects, by name and by tag (docs/decisions/0172).
+//! Finds the VMs that each rule selects, by name and by tag (docs/design/failover.md#tags-and-domains).
 //!
 //! A VM gets its tags without regard to the rules. A tag therefore adds a VM to a rule only if the planners can cope: a VM
 //! has one group, no two VMs are both together and apart, and no rule exceeds its size. Older VMs come first.

@@ -1,6 +1,6 @@
 //! Balances the disks of a pool: extracts their state from the map, and says when moves must wait.
 //!
-//! holdfast-placement chooses the moves (docs/decisions/0057). A copy then moves by the rules of
+//! holdfast-placement chooses the moves (docs/design/copies.md#balancing). A copy then moves by the rules of
 //! [`crate::segments::evacuate`], so its segment never has fewer copies than before.
 
 use crate::segments::outages::resyncing;

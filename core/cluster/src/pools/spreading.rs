@@ -1,5 +1,5 @@
 //! Moves the copies that break the rule for failure domains, and says how much space the rule leaves
-//! (docs/decisions/0180).
+//! (docs/design/copies.md#failure-domains).
 //!
 //! A copy moves as it does for balance. Each move leaves its segment with one misplaced copy less, and no other command
 //! adds one, so the moves end.

@@ -35,7 +35,7 @@ impl ClusterMap {
     }
 
     /// Returns true if the change is a reset, and no RESERVE (6) is held. Such a reset does not need the control plane
-    /// (docs/decisions/0135).
+    /// (docs/design/clients.md#reservations).
     pub fn is_plain_reset(&self, volume: VolumeId, change: ReservationChange) -> bool {
         matches!(change, ReservationChange::Reset { .. })
             && self.reservations_of(volume).and_then(Reservations::reserve6_holder).is_none()

@@ -1,4 +1,4 @@
-//! Reports of damage on disks that still work (docs/decisions/0051).
+//! Reports of damage on disks that still work (docs/design/copies.md#damaged-copies).
 //!
 //! A copy that lost an extent page cannot serve reads, and only a complete copy can repair it. The state of its
 //! disk does not show this, so its host reports it. The other in-sync copies of the segment then report too. The

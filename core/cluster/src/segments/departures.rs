@@ -1,4 +1,4 @@
-//! Records when each copy left its in-sync set S, so that a salvage can say what it loses (docs/decisions/0145).
+//! Records when each copy left its in-sync set S, so that a salvage can say what it loses (docs/design/copies.md#salvage).
 //!
 //! The copies of a volume leave S one by one, even if one crash has stopped them all. Departures are therefore grouped
 //! into *rounds*. The copies of one round hold the volume's state at one instant, unless they have taken data since.

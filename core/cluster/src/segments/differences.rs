@@ -1,4 +1,4 @@
-//! Copies that pass their checksums, but hold different data (docs/decisions/0098).
+//! Copies that pass their checksums, but hold different data (docs/design/copies.md#checks).
 //!
 //! No new copy is built while a difference is recorded, because it could inherit the wrong data. Once the wrong copies
 //! are known, they leave the in-sync set S and start again empty.

@@ -1,4 +1,4 @@
-//! The rules for moving copies off a working disk (docs/decisions/0050).
+//! The rules for moving copies off a working disk (docs/design/copies.md#moves).
 //!
 //! A moving segment has one member more than its volume has copies. The extra member is resynced like any
 //! learner, while the old copy stays in the in-sync set S. On the same host, the new copy then takes the old

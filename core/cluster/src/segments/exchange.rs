@@ -1,4 +1,4 @@
-//! The rules for adding a copy to the in-sync set S while the cluster spreads over failure domains (docs/decisions/0181).
+//! The rules for adding a copy to the in-sync set S while the cluster spreads over failure domains (docs/design/copies.md#exchanges).
 //!
 //! A set is *crowded* if one domain holds a write quorum of it. No addition makes S crowded. The new copy of a move
 //! therefore displaces the old one in a single grant, and other learners wait for each other if they must.

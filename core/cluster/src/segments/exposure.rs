@@ -1,4 +1,4 @@
-//! Finds the segments that would not continue after the loss of a failure domain (docs/decisions/0184).
+//! Finds the segments that would not continue after the loss of a failure domain (docs/design/control-plane.md#the-promise).
 //!
 //! A segment continues if the current copies outside the domain reach its seal quorum and its minimum for writes. Both
 //! the active and the granted set must pass, because a pending grant may be activated at any moment.

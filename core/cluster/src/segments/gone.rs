@@ -1,4 +1,4 @@
-//! Segments of which no copy is left (docs/decisions/0146).
+//! Segments of which no copy is left (docs/design/copies.md#lost-segments).
 //!
 //! A salvage creates such a segment again, empty and in a new incarnation. It then works like a segment of a clone
 //! whose origin cannot be read: a block fails until it is written or discarded.

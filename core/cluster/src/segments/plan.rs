@@ -92,7 +92,7 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
 }
 
 /// Returns the segments to check. If they may need several plans, the volumes take turns, so that a small volume does not
-/// wait for a large one (docs/decisions/0150).
+/// wait for a large one (docs/design/copies.md#activations).
 fn in_turns(map: &ClusterMap) -> Vec<&SegmentInfo> {
     let segments: Vec<&SegmentInfo> = map.segments_to_check().map(|info| &**info).collect();
     if segments.len() <= MAX_GRANTS {

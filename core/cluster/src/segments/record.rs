@@ -1,4 +1,4 @@
-//! The segments of the cluster map, with an index that every change keeps current (docs/decisions/0052).
+//! The segments of the cluster map, with an index that every change keeps current (docs/design/control-plane.md#the-map).
 //!
 //! A large cluster has close to a million segments, and nearly all of them need nothing. Reading each one takes
 //! a tenth of a second, so planners use the counts and the compact summaries here instead. Clones share the

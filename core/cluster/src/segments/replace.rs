@@ -17,7 +17,7 @@
 //!
 //! To prevent rebuild storms, drops are limited, and rebuilds need [`Slots`]. Copies on down
 //! hosts are not replaced while more than a third of the hosts are down, which suggests a wider outage. Neither are they
-//! replaced while their whole failure domain is down (docs/decisions/0180).
+//! replaced while their whole failure domain is down (docs/design/copies.md#failure-domains).
 
 use crate::disks::headroom::{JOURNAL_COPIES_PERCENT, JOURNAL_REBUILD_PERCENT};
 use crate::segments::evacuate::{finish_move, has_extra_member, wanted_copies};

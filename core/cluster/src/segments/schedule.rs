@@ -1,4 +1,4 @@
-//! Chooses which of the wanted copies start now, and on which disks (docs/decisions/0137).
+//! Chooses which of the wanted copies start now, and on which disks (docs/design/copies.md#rebuilds).
 //!
 //! Segments with the fewest copies go first. Among equals, the work is spread so that all disks finish together: the
 //! least busy source goes next, and sends to the disk with the least work ahead.

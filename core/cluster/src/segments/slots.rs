@@ -1,4 +1,4 @@
-//! Limits the copies that are built at the same time, for each disk and each host (docs/decisions/0137).
+//! Limits the copies that are built at the same time, for each disk and each host (docs/design/copies.md#rebuilds).
 //!
 //! A copy takes a slot at its source, which is the owner's disk, and one at its target. The rule is the same for rebuilds,
 //! evacuations and balancing. A copy counts only against copies that are no more urgent, so it never delays a more urgent one.

@@ -1,4 +1,4 @@
-//! Segments of which only stale copies are reachable (docs/decisions/0134).
+//! Segments of which only stale copies are reachable (docs/design/copies.md#salvage).
 //!
 //! A stale copy is a member outside the in-sync set S. It may lack acknowledged writes, so no planner ever lets it
 //! serve. It reports its state while no copy of S is reachable. An operator who has given up all of S may then

@@ -1,4 +1,4 @@
-//! Copies that a recovery has forgotten (docs/decisions/0017).
+//! Copies that a recovery has forgotten (docs/design/control-plane.md#recovery).
 //!
 //! A stray copy is outside the recovered in-sync set S, and has records of a later epoch than the recovered map knows.
 //! Its host reports it until the segment is active again. If S has nothing to serve, a salvage continues with it.

@@ -2,7 +2,7 @@
 //!
 //! With multipath, all siblings are in use at once. With libiscsi, which picks a random ISID for each login,
 //! all but the latest are abandoned. The map cannot distinguish these cases, so the hosts that hold the
-//! connections are queried (docs/decisions/0034).
+//! connections are queried (docs/design/clients.md#abandoned-sessions).
 
 use crate::{ClusterMap, FenceTarget, Session, SessionKey};
 use alloc::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Plans the flattening of a clone, which copies the blocks that it inherits (docs/decisions/0067).
+//! Plans the flattening of a clone, which copies the blocks that it inherits (docs/design/snapshots.md#flattening).
 
 use crate::segments::loss::{NO_DISKS, remaining};
 use crate::{ClusterMap, CommandError, Disk};
@@ -50,7 +50,7 @@ impl FlattenPlan {
 
 impl ClusterMap {
     /// Returns the copies with which a salvage could continue. All must have a flatten's writes before the clone gives
-    /// up its origin (docs/decisions/0145).
+    /// up its origin (docs/design/snapshots.md#flattening).
     pub fn salvageable_copies(&self, info: &SegmentInfo) -> Vec<ReplicaRef> {
         let outside =
             remaining(&self.disks, &info.members, &NO_DISKS).filter(|copy| !info.active.set.contains(copy));

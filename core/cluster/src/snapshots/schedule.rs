@@ -1,7 +1,7 @@
 //! Schedules, and the rules for how many of their results are kept.
 //!
 //! A run is due as soon as the wall clock or the cluster's uptime says so. A result is deleted only if both say so.
-//! A wrong clock can therefore cause additional results, but no loss (docs/decisions/0062).
+//! A wrong clock can therefore cause additional results, but no loss (docs/design/snapshots.md#clocks).
 
 use super::calendar::{DAY_SECONDS, Zone, month_number};
 use crate::uptime::{MAX_STEP_SECONDS, tolerance};

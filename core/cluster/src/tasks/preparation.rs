@@ -1,4 +1,4 @@
-//! The preparation of an imported guest, in which a tool changes its disks after a snapshot (docs/decisions/0189).
+//! The preparation of an imported guest, in which a tool changes its disks after a snapshot (docs/design/vms.md#guest-preparation).
 //!
 //! The task holds the volumes with the records of a rollback to that snapshot, so the VM can neither start nor change.
 //! Its success removes the records and changes the hardware in one command. Any other end hands them to a rollback.

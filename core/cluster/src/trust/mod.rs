@@ -1,4 +1,4 @@
-//! The trust reset, which replaces every host key, the certificate authority and all tokens (docs/decisions/0084).
+//! The trust reset, which replaces every host key, the certificate authority and all tokens (docs/design/security.md#trust-reset).
 
 pub(crate) mod apply;
 pub(crate) mod command;

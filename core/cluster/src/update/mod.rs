@@ -1,4 +1,4 @@
-//! The update of the hosts' packages, one host after the other (docs/decisions/0140).
+//! The update of the hosts' packages, one host after the other (docs/design/control-plane.md#updates).
 //!
 //! The map holds all of its progress, so any leader can continue it. holdfast-director chooses the steps.
 

@@ -1,4 +1,4 @@
-//! Imports that take several runs (docs/decisions/0185).
+//! Imports that take several runs (docs/design/vms.md#runs).
 //!
 //! A VM that is being imported records how much of its source each volume holds. It outlasts a run that is warm or
 //! interrupted. Its creation then stays open although the task has ended, so nobody can start, write, snapshot or back

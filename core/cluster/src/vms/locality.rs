@@ -1,4 +1,4 @@
-//! Says how much of a VM's data is on its host, and starts the moves that bring the rest there (docs/decisions/0139).
+//! Says how much of a VM's data is on its host, and starts the moves that bring the rest there (docs/design/copies.md#locality).
 //!
 //! Only a VM's own disks follow it. The origin of a clone may serve VMs on many hosts, which would fight over its copies.
 

@@ -30,7 +30,7 @@ pub struct Vm {
     pub spec: Growing<VmSpec>,
     pub wanted: DesiredState,
     /// The mark of a guest that was asked to power off, and may still obey although the request has ended. It follows the
-    /// guest through migrations, and ends with it. The time matters only in format 54 (docs/decisions/0154).
+    /// guest through migrations, and ends with it. The time matters only in format 54 (docs/design/control-plane.md#shutdown).
     pub restart: Option<UnixSeconds>,
     /// The task that fills the VM's disks. The VM cannot start while this is set. The task has ended, and may be
     /// forgotten, if the VM has a [`Self::paused_import`].
@@ -669,7 +669,7 @@ impl ClusterMap {
     /// Returns the memory that the VM gets if it starts now, in MiB.
     ///
     /// More memory waits until the guest is shut down, stopped or restarted. After a failure it might not fit, or might
-    /// take the room of another VM (docs/decisions/0153).
+    /// take the room of another VM (docs/design/failover.md#room).
     pub fn memory_at_start(&self, vm: &Vm) -> u32 {
         if self.defers_memory(vm) {
             vm.spec.settings.memory_mib()

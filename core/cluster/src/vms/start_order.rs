@@ -1,4 +1,4 @@
-//! The start order of VMs: its records, and the queries about it (docs/decisions/0132).
+//! The start order of VMs: its records, and the queries about it (docs/design/failover.md#start-order).
 //!
 //! A VM names its predecessors by their [`Vm::history`]. The link therefore survives a rename, the bin and a restore,
 //! and has no effect while the predecessor does not exist. The VMs of a map never form a cycle.

@@ -1,4 +1,4 @@
-//! Recognises the boots that neither an operator nor the guest asked for (docs/decisions/0152).
+//! Recognises the boots that neither an operator nor the guest asked for (docs/design/alarms.md#unplanned-boots).
 
 use crate::uptime::MAX_STEP_SECONDS;
 use crate::{ClusterMap, Downtime, Format, Vm, VmExitKind};

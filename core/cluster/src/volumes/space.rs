@@ -1,5 +1,5 @@
 //! Decides whether a large job has space: a task that writes much data, or the building of a copy
-//! (docs/decisions/0066).
+//! (docs/design/copies.md#space-for-large-jobs).
 //!
 //! A job may use a disk's free space, except for a reserve and for what running jobs will still write. The map
 //! knows these figures only approximately, and nothing here stops a client from taking the space of a job.

@@ -1,4 +1,4 @@
-//! Checks the proof of docs/decisions/0139 in random pools: balancing and the moves to VMs never undo each other.
+//! Checks the proof of docs/design/copies.md#locality in random pools: balancing and the moves to VMs never undo each other.
 
 use crate::common::*;
 use holdfast_cluster::*;

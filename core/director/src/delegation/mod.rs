@@ -1,4 +1,4 @@
-//! Limits what a delegate may do: an operator, or a role on a tag (docs/decisions/0168).
+//! Limits what a delegate may do: an operator, or a role on a tag (docs/design/security.md#delegates).
 //!
 //! A delegate cannot undo a protection that an admin has set up, or use up what all others need. The caller has already
 //! checked the role that the request needs. Every check here passes for an admin of the whole cluster.

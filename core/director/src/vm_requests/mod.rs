@@ -1,4 +1,4 @@
-//! Turns the requests that create, change, start or stop VMs into commands (docs/decisions/0158).
+//! Turns the requests that create, change, start or stop VMs into commands (docs/design/vms.md#requests).
 //!
 //! Each function takes the map and a request, and returns commands or a [`Refusal`]. The caller parses text, checks the
 //! user's rights, and supplies everything that is random or comes from a file. The map can still refuse a command.

@@ -1,4 +1,4 @@
-//! Plans the replacement of a VM's first-boot configuration (docs/decisions/0175).
+//! Plans the replacement of a VM's first-boot configuration (docs/design/snapshots.md#first-boot-data).
 
 use super::Refusal;
 use crate::new_vm::{FirstBoot, pool_and_copies, seed_bus, volume_name};

@@ -1,4 +1,4 @@
-//! Plans a template: an image with copies of a VM's disks, and with its hardware (docs/decisions/0174).
+//! Plans a template: an image with copies of a VM's disks, and with its hardware (docs/design/snapshots.md#templates).
 
 use super::Refusal;
 use crate::new_vm::{pool_and_copies, volume_name};

@@ -134,7 +134,7 @@ fn the_mover_pauses_while_the_cluster_shuts_down() {
     }
 }
 
-/// Computes the potential of docs/decisions/0131 from its definition. Also checks that no host is overfull.
+/// Computes the potential of docs/design/failover.md#mover from its definition. Also checks that no host is overfull.
 ///
 /// The potential measures how bad a placement is, and each move must lower it. Its terms, from index 0, are: breaches of
 /// strict rules, breaches of other rules, recalled VMs that have not returned, separated pairs of a group, and the

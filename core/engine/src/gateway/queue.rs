@@ -66,7 +66,7 @@ impl Part {
     }
 
     /// Replaces an abandoned write with a one-sector read at the same offset. The request then changes
-    /// nothing, but still completes only when the segment is available (docs/decisions/0033).
+    /// nothing, but still completes only when the segment is available (docs/design/clients.md#aborts-and-resets).
     pub fn replace_with_read(&mut self) {
         let (offset, _) = self.op.span();
         self.op = SegmentOp::Read { offset, len: SECTOR_BYTES as u32 };

@@ -1,4 +1,4 @@
-//! Tells a segment's owner that the last burst of writes is answered (docs/decisions/0149).
+//! Tells a segment's owner that the last burst of writes is answered (docs/design/store.md#headroom).
 //!
 //! The copies remember each write until a later record carries a higher `low`, and this takes room in their journals.
 //! A segment that gets no further write therefore gets a notice.

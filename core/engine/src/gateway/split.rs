@@ -13,11 +13,11 @@ use holdfast_types::{
 };
 
 /// Maximum length of a part that discards blocks of a volume with snapshots. The disks copy these blocks for the
-/// snapshots, and admit such work a part at a time (docs/decisions/0094).
+/// snapshots, and admit such work a part at a time (docs/design/store.md#the-ledger).
 const DISCARD_PART_BYTES: u64 = 8 << 20;
 
 /// Maximum length of a part that writes. A disk's journal takes a part as a whole, so the writes of other volumes wait for it
-/// (docs/decisions/0190).
+/// (docs/design/store.md#sharing-a-disk).
 pub const WRITE_PART_BYTES: u64 = 128 << 10;
 
 /// The part of a request that addresses a single segment.

@@ -4,7 +4,7 @@
 //! an origin, the second returns its discard bits. They must be read in this order, because a discard sets its
 //! bits before it removes the blocks.
 //!
-//! A lost segment is the last layer. Its blocks are lost unless they are present or discarded (docs/decisions/0146).
+//! A lost segment is the last layer. Its blocks are lost unless they are present or discarded (docs/design/copies.md#lost-segments).
 
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;

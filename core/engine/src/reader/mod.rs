@@ -1,4 +1,4 @@
-//! Reads snapshots, for initiators and for the owners of clones (docs/decisions/0056).
+//! Reads snapshots, for initiators and for the owners of clones (docs/design/snapshots.md#clones).
 //!
 //! A snapshot never changes, so any complete copy that has committed its boundary may answer. The reader prefers a
 //! local copy, and otherwise takes the copies in turn. Like the gateway, it waits while no copy answers.

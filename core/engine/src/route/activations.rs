@@ -1,4 +1,4 @@
-//! Lets owners change the epochs of their segments in turns (docs/decisions/0150).
+//! Lets owners change the epochs of their segments in turns (docs/design/copies.md#activations).
 //!
 //! A large volume or the death of a host brings thousands of grants at once. Their messages and journal entries would
 //! queue ahead of all writes, and their uncommitted records could fill the journals. Only a window of them is therefore

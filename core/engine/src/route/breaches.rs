@@ -1,4 +1,4 @@
-//! Contains a broken invariant of the replication (docs/decisions/0159).
+//! Contains a broken invariant of the replication (docs/design/copies.md#broken-invariants).
 //!
 //! The local copy and its owner halt, and the host asks for a new epoch. If the other copies can activate that epoch, they
 //! drop the halted copy like any that does not answer. Otherwise the segment stalls. The cluster map shows either outcome,

@@ -1,4 +1,4 @@
-//! Logs a fence in many segments at once, so that they share the journal's flushes (docs/decisions/0147).
+//! Logs a fence in many segments at once, so that they share the journal's flushes (docs/design/clients.md#fences).
 //!
 //! Only a window of fences is uncommitted at any time. Each takes room in the journals of its copies, and other
 //! volumes' writes queue behind it. Concurrent requests divide the window.

@@ -7,7 +7,7 @@
 //! consecutive windows. A cooldown follows, so that clients that share a volume do not make ownership bounce.
 //!
 //! The disk of a running VM has only one client, which spreads its requests over many segments. A window of such a
-//! segment therefore lasts until it has enough requests (docs/decisions/0139).
+//! segment therefore lasts until it has enough requests (docs/design/copies.md#locality).
 
 use crate::Engine;
 use crate::io::Outputs;

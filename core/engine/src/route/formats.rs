@@ -1,4 +1,4 @@
-//! The data messages and the version of disks that each format of the cluster allows (docs/decisions/0143).
+//! The data messages and the version of disks that each format of the cluster allows (docs/design/control-plane.md#confirming-an-upgrade).
 //!
 //! A host of an earlier version drops a message that it cannot decode, and its sender would wait for ever. These
 //! tables have no default arm, so a new variant does not compile until its author has named its format.

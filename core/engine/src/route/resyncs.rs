@@ -1,4 +1,4 @@
-//! The queue in which the resyncs of a shard wait, the most urgent first (docs/decisions/0148).
+//! The queue in which the resyncs of a shard wait, the most urgent first (docs/design/copies.md#resyncs).
 //!
 //! A segment first waits for its *turn*, which it keeps until its learners are complete. It counts only against segments
 //! that are no more urgent, so it never delays a more urgent one. Segments with a turn then share the transfers and

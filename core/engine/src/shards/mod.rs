@@ -1,4 +1,4 @@
-//! Several engines on one host (docs/decisions/0091). Each is a *shard*.
+//! Several engines on one host (docs/design/store.md#shards). Each is a *shard*.
 //!
 //! A shard runs the stores, replicas and owners of its disks, and the sessions and the gateway of its volumes. The
 //! [`Dispatcher`] assigns both for the life of the process. Any shard may receive a frame or a login, and passes it on

@@ -1,11 +1,11 @@
 //! `volume check`: compares the on-disk data of all copies in the in-sync set S, extent by extent.
 //!
-//! The copies first list their extents, and those that none of them lists are skipped (docs/decisions/0148).
+//! The copies first list their extents, and those that none of them lists are skipped (docs/design/copies.md#resyncs).
 //!
 //! Each copy then reports a digest: the LSN and checksum of every block in the extent. If a block was written
 //! after any copy took its digest, the block is compared again in a later round. All other blocks must be
 //! equal. A block with a wrong checksum is healed, and a difference with valid checksums is reported,
-//! with the wrong copies if they can be proved (docs/decisions/0098).
+//! with the wrong copies if they can be proved (docs/design/copies.md#checks).
 //!
 //! The versions that snapshots read are checked last.
 //!

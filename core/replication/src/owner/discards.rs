@@ -1,4 +1,4 @@
-//! Records discards in a clone (docs/decisions/0056).
+//! Records discards in a clone (docs/design/snapshots.md#clones).
 //!
 //! A clone reads its absent blocks from its origin, so a discard must leave a mark. The mark is a bit in
 //! [`holdfast_types::DISCARD_EXTENT`], which is written, replicated and repaired like any other data.

@@ -11,12 +11,12 @@
 //! ```
 //!
 //! A single full copy in S causes new data to be refused. A full disk is healthy, and its existing data is
-//! not abandoned for the sake of new data (docs/decisions/0006). As elsewhere, the owner does not wait for
+//! not abandoned for the sake of new data (docs/design/store.md#full-disks). As elsewhere, the owner does not wait for
 //! unresponsive copies. It does not ask a copy that is too far behind to get the records.
 //!
 //! With snapshots, any write or discard may need space for the old versions of its blocks. The copies then grant
 //! a [`Credit`] in blocks, which the owner renews before it is used up. A discard always asks for its own, because a
-//! copy lets it wait while earlier discards keep its disk busy (docs/decisions/0094).
+//! copy lets it wait while earlier discards keep its disk busy (docs/design/store.md#the-ledger).
 
 use super::requests::QueuedRequest;
 use super::{Owner, OwnerOutput};

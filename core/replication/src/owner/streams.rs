@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use holdfast_types::{Lsn, ReplicaRef, StoreOrder, StoreOutcome, StoreRefusal, Time};
 
 /// Maximum bytes of data per append, unless it has only one record. A store takes an append as a whole, so a larger one
-/// would delay the other volumes on its disk (docs/decisions/0190).
+/// would delay the other volumes on its disk (docs/design/store.md#sharing-a-disk).
 const APPEND_BYTES: usize = 16 << 10;
 /// Maximum number of records per append.
 pub(super) const APPEND_RECORDS: usize = 1024;
@@ -86,7 +86,7 @@ impl Owner {
     }
 
     /// Returns true if a copy that knows the commit LSN `sent` need not learn the current one before `commit_due`.
-    /// A store applies several records at once for little more than the cost of one (docs/decisions/0136).
+    /// A store applies several records at once for little more than the cost of one (docs/design/store.md#rejected-optimisations).
     fn may_delay_commit(&self, sent: Lsn) -> bool {
         self.commit_due.is_some()
             && self.commit.0 < sent.0 + COMMIT_BATCH

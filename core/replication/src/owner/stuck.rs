@@ -3,7 +3,7 @@
 //! The failure detector does not notice a copy whose host responds but whose disk does not. If this stalls an
 //! activation, the owner proposes a replacement grant. The replacement omits the unresponsive copy, or names
 //! another owner if the local copy is the problem. The owner does not wait for a copy that reports that it
-//! cannot catch up (decision 0027).
+//! cannot catch up (docs/design/copies.md#activations).
 //!
 //! Replacing the stalled grant is safe, because no write was acknowledged under it. The last activated
 //! in-sync set stays authoritative until the replacement is activated (replication.md §1).

@@ -1,4 +1,4 @@
-//! An owner's side of the window in which the segments of a shard change their epochs (docs/decisions/0150).
+//! An owner's side of the window in which the segments of a shard change their epochs (docs/design/copies.md#activations).
 //!
 //! The death or the return of a host gives thousands of owners a copy to drop or to add. An owner without clients proposes
 //! that grant only in its turn, so that the proposals and activations of a client's segment never queue behind the others.

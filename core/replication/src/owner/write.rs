@@ -4,7 +4,7 @@
 //! with that block's committed content. The block's checksum is verified first (replication.md H17).
 //!
 //! A rewrite is a merge with nothing. No other write enters the log between its read and its records, so it
-//! cannot undo a client's write or discard (docs/decisions/0067).
+//! cannot undo a client's write or discard (docs/design/snapshots.md#flattening).
 //!
 //! A request may produce several records. Only the last carries the `RequestTag` that marks the request as
 //! done. If a log truncation removes that record, a retry executes the whole request again. This is safe

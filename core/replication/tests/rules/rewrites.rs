@@ -1,4 +1,4 @@
-//! Tests that a rewrite never changes what a client reads (docs/decisions/0067).
+//! Tests that a rewrite never changes what a client reads (docs/design/snapshots.md#flattening).
 
 use crate::script::*;
 use holdfast_replication::{Body, SegmentOp, SegmentRequest};

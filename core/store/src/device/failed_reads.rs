@@ -2,7 +2,7 @@
 //!
 //! Both fail a read with the same error. The store gives up the content of an unreadable block, and may overwrite it.
 //! A failed read therefore counts only if it fails again right after a superblock could be read. If neither
-//! superblock can be read, the whole disk has failed, and its content is left untouched (docs/decisions/0144).
+//! superblock can be read, the whole disk has failed, and its content is left untouched (docs/design/copies.md#failed-disks).
 
 use super::is_medium_error;
 use crate::format::superblock::SUPERBLOCK_OFFSETS;

@@ -2,7 +2,7 @@
 //! overwrites the block, or its journal batch or disk extent is freed. The device may then return the old data, the
 //! new data or a mixture, so the store discards the result and looks the block up again.
 //!
-//! The checksum cannot decide this, because other data may have the same checksum (docs/decisions/0061).
+//! The checksum cannot decide this, because other data may have the same checksum (docs/design/store.md#checksums).
 //!
 //! A caller must submit its read in the same step in which it looks up the place. Earlier writes are not detected.
 

@@ -1,4 +1,4 @@
-//! Shares the device among volumes, writeback and resyncs (docs/decisions/0137 and 0190).
+//! Shares the device among volumes, writeback and resyncs (docs/design/copies.md#rebuilds and docs/design/store.md#sharing-a-disk).
 //!
 //! A request waits for everything that the device has accepted before it. While several flows use a disk, the store
 //! therefore keeps the device's queue short, and holds the rest back. Large requests are cut into pieces, and the flows

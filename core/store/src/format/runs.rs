@@ -1,4 +1,4 @@
-//! The list of a copy's pages in its state entry (docs/decisions/0092).
+//! The list of a copy's pages in its state entry (docs/design/store.md#pages).
 //!
 //! The list names each extent that has a page, and that page's *generation*: the number of its writes, modulo
 //! [`GENERATIONS`]. A start can thus tell that a page is missing, or that the disk has dropped its last writes.

@@ -1,4 +1,4 @@
-//! The tally of a copy's pages of versions, which each of its pages carries (docs/decisions/0092).
+//! The tally of a copy's pages of versions, which each of its pages carries (docs/design/store.md#pages).
 //!
 //! A full journal has no room for a state entry that lists new pages of versions, yet writeback must continue in order to
 //! free the journal. The tallies in later pages then prove that those pages of versions existed. This takes neither room

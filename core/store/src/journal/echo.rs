@@ -1,4 +1,4 @@
-//! The redundancy of the journal (docs/decisions/0095). A damaged header would lose records and promises of copies
+//! The redundancy of the journal (docs/design/store.md#echoes). A damaged header would lose records and promises of copies
 //! that nothing else names. Each header therefore repeats the entries of the batches just before it, until one such
 //! *echo* lies too far from the original to share its damage.
 //!

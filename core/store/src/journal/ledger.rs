@@ -1,4 +1,4 @@
-//! The ledger of the journal's ring (docs/decisions/0094). It keeps one invariant:
+//! The ledger of the journal's ring (docs/design/store.md#the-ledger). It keeps one invariant:
 //!
 //! **The ring has room for all queued entries, and for everything that must be written before its tail can move.**
 //!
@@ -14,7 +14,7 @@
 //! The reserve is limited to half of the ring. Spending it to move the tail thus frees enough room to restore it.
 //!
 //! Charges for records end soon, but a copy's state is charged for as long as the copy exists. New copies are therefore
-//! refused while a part of that half is still left for records (docs/decisions/0149).
+//! refused while a part of that half is still left for records (docs/design/store.md#headroom).
 
 use super::{BURST_BLOCKS, Journal, max_batch};
 use crate::api::StoreBreach;

@@ -1,7 +1,7 @@
 //! The two superblocks of an open disk. They limit which parts of the journal and of the pages may be written.
 //! The store obeys the older one, because recovery relies on that one if the newer one is damaged.
 //!
-//! Both are renewed soon after new entries, so that their generation reveals an older image (docs/decisions/0099).
+//! Both are renewed soon after new entries, so that their generation reveals an older image (docs/design/copies.md#finding-disks).
 
 use super::{BatchPosition, Journal};
 use crate::api::StoreOutput;

@@ -1,4 +1,4 @@
-//! Old versions of blocks, which snapshots read (docs/replication.md §5, docs/decisions/0058).
+//! Old versions of blocks, which snapshots read (docs/replication.md §5, docs/design/snapshots.md#versions).
 //!
 //! Live blocks stay where they are. Before writeback overwrites a block that a snapshot needs, it copies the
 //! block to a *version extent*. That extent's page names the block and the range of snapshots of each version.

@@ -1,4 +1,4 @@
-//! Limits the blocks that a volume's discards still have to copy for snapshots (docs/decisions/0094). A discard's
+//! Limits the blocks that a volume's discards still have to copy for snapshots (docs/design/store.md#the-ledger). A discard's
 //! record holds the journal's tail until that is done, and with it the writes of all volumes.
 
 use crate::disk::Disk;

@@ -1,4 +1,4 @@
-//! The only owner of a disk's extents and pages (docs/decisions/0065). It keeps one invariant:
+//! The only owner of a disk's extents and pages (docs/design/store.md#space). It keeps one invariant:
 //!
 //! **The free extents and pages cover the worst-case need of every record that is not durably applied.**
 //!

@@ -15,7 +15,7 @@ const ROUND_BLOCKS: usize = 4096;
 /// Maximum number of extents in a writeback round. Each extent costs a page write.
 pub(crate) const ROUND_EXTENTS: usize = 1024;
 /// Divisor of both maxima while writeback keeps pace. Each stage of a round occupies the thread and the disk without a pause,
-/// so clients wait for it (docs/decisions/0190).
+/// so clients wait for it (docs/design/store.md#sharing-a-disk).
 const UNHURRIED_DIVISOR: usize = 8;
 
 impl Disk {

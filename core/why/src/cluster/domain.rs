@@ -1,4 +1,4 @@
-//! Begins an account with the failure domain that it is about (docs/decisions/0183).
+//! Begins an account with the failure domain that it is about (docs/design/alarms.md#silent-hosts).
 //!
 //! A silent domain looks the same whether it is off or cut off. Only a tie-breaker that still hears it tells the two apart.
 

@@ -1,4 +1,4 @@
-//! Decides when a fault of the storage network explains the silence of a host (docs/decisions/0165).
+//! Decides when a fault of the storage network explains the silence of a host (docs/design/alarms.md#silent-hosts).
 //!
 //! A silent host looks the same whether it is off or cut off. The network is blamed only if its fault began together with
 //! the silence. An older fault has let the host be heard, so it is only named as a suspect.

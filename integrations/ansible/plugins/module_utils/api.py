@@ -1,7 +1,7 @@
 """A client of Holdfast's API, on Python's standard library.
 
 It verifies each host with the hash of the cluster's authority, which is the first part of every token. It turns to the next
-host if one does not answer. It repeats a request only where that cannot execute it twice (docs/decisions/0177).
+host if one does not answer. It repeats a request only where that cannot execute it twice (docs/design/api.md#ansible).
 """
 
 import hashlib

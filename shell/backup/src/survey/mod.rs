@@ -1,4 +1,4 @@
-//! Compares the index with the packs that exist (docs/decisions/0085).
+//! Compares the index with the packs that exist (docs/design/backups.md#damage).
 //!
 //! A pack is *sound* if it is listed with the size that the index gives, and is not known to have wrong content. Backups
 //! and checks use an index of the sound packs only. A backup therefore stores the chunks of the others again, and needs

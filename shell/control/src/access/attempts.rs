@@ -1,4 +1,4 @@
-//! Slows down the guessing of passwords and codes on this host, and reports it (docs/decisions/0127).
+//! Slows down the guessing of passwords and codes on this host, and reports it (docs/design/security.md#sessions).
 //!
 //! An attempt is charged before it is checked, and refunded if it was right, so parallel attempts gain nothing.
 //! Wrong passwords count only against their source address. A stranger elsewhere therefore cannot lock a user out.

@@ -1,4 +1,4 @@
-//! Records damage in a backup target, and runs the check that locates or clears it (docs/decisions/0085).
+//! Records damage in a backup target, and runs the check that locates or clears it (docs/design/backups.md#damage).
 
 use super::Repository;
 use super::listing::Listing;

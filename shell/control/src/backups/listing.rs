@@ -1,4 +1,4 @@
-//! The list of a target that may withhold some snapshot files (docs/decisions/0111).
+//! The list of a target that may withhold some snapshot files (docs/design/backups.md#failed-downloads).
 
 use super::Repository;
 use super::store::{owner, vm_history, vm_owner};

@@ -1,4 +1,4 @@
-//! Lists the backups that a change concerns, so that its dry run can say what it deletes (docs/decisions/0113).
+//! Lists the backups that a change concerns, so that its dry run can say what it deletes (docs/design/backups.md#policies).
 
 use super::listing::Listing;
 use super::store::{histories, owner};

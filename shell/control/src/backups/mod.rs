@@ -1,4 +1,4 @@
-//! Executes the tasks that use a backup target (docs/decisions/0059). A worker process moves the data.
+//! Executes the tasks that use a backup target (docs/design/backups.md#the-repository). A worker process moves the data.
 
 mod damage;
 pub mod disks;

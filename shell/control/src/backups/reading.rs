@@ -1,4 +1,4 @@
-//! Connects a client to a worker that serves one backup. The worker ends with the connection (docs/decisions/0089).
+//! Connects a client to a worker that serves one backup. The worker ends with the connection (docs/design/backups.md#single-files).
 
 use super::{REQUEST_TIMEOUT, Repository};
 use crate::callers::Caller;

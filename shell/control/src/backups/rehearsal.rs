@@ -1,5 +1,5 @@
 //! Executes a rehearsal: restores a temporary copy of a VM, boots it on this host, and watches its guest
-//! (docs/decisions/0114). The map deletes the copy when the task ends, so nothing here cleans up.
+//! (docs/design/backups.md#rehearsals). The map deletes the copy when the task ends, so nothing here cleans up.
 
 use super::{Description, Repository, pictures};
 use crate::rpc::host_requests;

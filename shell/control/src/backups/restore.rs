@@ -1,4 +1,4 @@
-//! Executes a restore, and continues it from its recorded point after a failure (docs/decisions/0087).
+//! Executes a restore, and continues it from its recorded point after a failure (docs/design/backups.md#restores).
 
 use super::{Description, Repository};
 use crate::images;

@@ -1,4 +1,4 @@
-//! Opens, measures and prunes backup targets (docs/decisions/0086).
+//! Opens, measures and prunes backup targets (docs/design/backups.md#locks).
 
 use super::Repository;
 use crate::Shared;

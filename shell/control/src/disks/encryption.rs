@@ -1,4 +1,4 @@
-//! Reports which of this host's disks, and which of its other places with secrets, are encrypted (docs/decisions/0169).
+//! Reports which of this host's disks, and which of its other places with secrets, are encrypted (docs/design/copies.md#encrypted-disks).
 //!
 //! Debian's tools do the encryption and the unlocking. Holdfast holds no key.
 

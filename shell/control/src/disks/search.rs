@@ -1,5 +1,5 @@
 //! Finds a disk by the identity in its superblock, because device names can change at every boot
-//! (docs/decisions/0099). The path at which the disk was last found is only a hint.
+//! (docs/design/copies.md#finding-disks). The path at which the disk was last found is only a hint.
 
 use crate::config::LocalDisk;
 use crate::disks::new_disk::MIN_DISK_BYTES;

@@ -1,4 +1,4 @@
-//! Read-only access to the files of a foreign VM, wherever they are (docs/decisions/0123).
+//! Read-only access to the files of a foreign VM, wherever they are (docs/design/vms.md#vmdk).
 
 pub use crate::system::folder_job::Entry;
 use crate::system::path_job::refused;

@@ -1,4 +1,4 @@
-//! Copies a VMware disk to its volume, and records in the map how far an import has come (docs/decisions/0185).
+//! Copies a VMware disk to its volume, and records in the map how far an import has come (docs/design/vms.md#runs).
 //!
 //! A checkpoint names a layer before the first byte of that layer is written, and a position only after all data below it
 //! is durable. A later run can therefore trust it, whenever this one ends.

@@ -1,4 +1,4 @@
-//! A folder of this host. A job reads its files, because a share may hang (docs/decisions/0105).
+//! A folder of this host. A job reads its files, because a share may hang (docs/design/backups.md#hung-shares).
 
 use super::folder::{Entry, Folder};
 use crate::Shared;

@@ -1,4 +1,4 @@
-//! Runs `qemu-img`, and confines it while it parses a foreign image (docs/decisions/0082).
+//! Runs `qemu-img`, and confines it while it parses a foreign image (docs/design/security.md#host-files).
 //!
 //! A confined `qemu-img` could open neither the image nor the volume. It inherits a connection to each. `qemu-nbd`
 //! serves these as raw bytes, and exits when its connection closes.

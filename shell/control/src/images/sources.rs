@@ -1,4 +1,4 @@
-//! Passes the sources of an import from its API request to its task (docs/decisions/0082).
+//! Passes the sources of an import from its API request to its task (docs/design/security.md#host-files).
 //!
 //! Any member can put a task with any path or URL into the map. A task therefore opens nothing that the map names. It
 //! only takes a source that a request to this daemon has checked and offered.

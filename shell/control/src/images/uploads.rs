@@ -1,4 +1,4 @@
-//! Keeps the files of unfinished uploads in the data directory (docs/decisions/0121).
+//! Keeps the files of unfinished uploads in the data directory (docs/design/vms.md#images).
 //!
 //! The cluster map knows nothing of an upload, so an incomplete one cannot become an image. Stored bytes never change,
 //! so a file that was checked stays as it was. The file is deleted when the upload ends, fails or is abandoned.

@@ -1,4 +1,4 @@
-//! Finds the data of an earlier run that an import can keep (docs/decisions/0185).
+//! Finds the data of an earlier run that an import can keep (docs/design/vms.md#runs).
 
 use holdfast_api::imports::ImportVms;
 use holdfast_api::{ApiError, ErrorKind};

@@ -1,7 +1,7 @@
 //! Unpacks a disk that an OVF package has compressed with gzip, because a VMDK is not read in order.
 //!
 //! The result is a file without a name in the data directory, so neither a dry run nor a crash can leave it behind.
-//! Zeros take no space in it. It can outgrow neither its disk nor the free space (docs/decisions/0186).
+//! Zeros take no space in it. It can outgrow neither its disk nor the free space (docs/design/vms.md#vmdk).
 
 use super::invalid;
 use super::package::pieces;

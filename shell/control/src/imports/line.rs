@@ -1,4 +1,4 @@
-//! The connection to an ESXi host, which all reads of an import share (docs/decisions/0188).
+//! The connection to an ESXi host, which all reads of an import share (docs/design/vms.md#esxi).
 //!
 //! Each call is a task on the line's own thread, so a caller that stops polling holds up nobody. A call that loses its
 //! connection is repeated on a new one. Only one login runs at a time, and none follows one that was denied.

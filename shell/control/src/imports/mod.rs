@@ -1,4 +1,4 @@
-//! Finds and checks the VMs that an import reads (docs/decisions/0122). The API's server creates them.
+//! Finds and checks the VMs that an import reads (docs/design/vms.md#imports). The API's server creates them.
 //!
 //! Nothing here writes to a source, or stores a secret.
 

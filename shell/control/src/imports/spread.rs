@@ -1,4 +1,4 @@
-//! The files of a VM that are spread over several folders or datastores (docs/decisions/0187).
+//! The files of a VM that are spread over several folders or datastores (docs/design/vms.md#sources).
 //!
 //! A file in the folder of the VMX file has its plain name. Any other has its absolute path without links, so each file has
 //! exactly one name. Another folder joins the listing when a reference first leads to it.

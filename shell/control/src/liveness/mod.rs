@@ -2,7 +2,7 @@
 //!
 //! Other hosts declare this host dead when this thread is silent for one second. Therefore **nothing runs here
 //! that waits for a file or another thread, or that takes longer with more volumes or VMs**
-//! (docs/decisions/0053). Such work goes to the control thread, or to a blocking task.
+//! (docs/design/control-plane.md#the-liveness-thread). Such work goes to the control thread, or to a blocking task.
 //!
 //! [`Liveness`] can start only the tasks that belong here, and none of them can reach the control thread's
 //! state. tests/tests/repository/tidy.rs checks the sources, and tests/tests/control/load.rs checks a running daemon.

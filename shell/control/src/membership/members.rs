@@ -226,7 +226,7 @@ async fn send<R: HostRequest>(rpc: &RpcClient, host: HostId, address: &str, requ
 /// Returns a member through which another daemon of this host answers. Call this before this daemon listens.
 ///
 /// A member's word is no proof, because the saved roster may list an expelled host. The other daemon must show in a
-/// handshake that it has this host's key (docs/decisions/0110).
+/// handshake that it has this host's key (docs/design/control-plane.md#duplicate-hosts).
 pub async fn find_duplicate(dir: &crate::config::DataDir, liveness: &Liveness) -> Option<HostId> {
     // Load a separate identity, because the saved roster may list revoked keys that the daemon must not accept.
     let identity = Identity::load(&dir.identity()).ok()?;

@@ -1,6 +1,6 @@
 //! Measures the current load of this host and its VMs, and asks other hosts for theirs.
 //!
-//! A host keeps only its last measurement, in memory, and sends it only on request (docs/decisions/0120).
+//! A host keeps only its last measurement, in memory, and sends it only on request (docs/design/alarms.md#load).
 
 use crate::Shared;
 use crate::rpc::host_requests;

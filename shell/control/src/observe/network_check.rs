@@ -1,4 +1,4 @@
-//! Runs this host's network probes and, on the leader, the rounds that judge them (docs/decisions/0076).
+//! Runs this host's network probes and, on the leader, the rounds that judge them (docs/design/control-plane.md#network-probes).
 
 use crate::observe::guard;
 use crate::observe::health::Findings;

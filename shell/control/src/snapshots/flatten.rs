@@ -1,4 +1,4 @@
-//! Makes a clone independent of its origin (docs/decisions/0067).
+//! Makes a clone independent of its origin (docs/design/snapshots.md#flattening).
 //!
 //! The task keeps no state. It asks which blocks are still inherited, so another run continues where one has ended.
 
@@ -113,7 +113,7 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
     recorded.map(drop).map_err(|error| ApiError::new(ErrorKind::Refused, error.to_string()))
 }
 
-/// Fails while a lost disk could come back with a copy that needs the origin (docs/decisions/0145).
+/// Fails while a lost disk could come back with a copy that needs the origin (docs/design/snapshots.md#flattening).
 fn check_no_lost_disk(map: &ClusterMap, volume: VolumeId) -> Result<(), ApiError> {
     let Some(disk) = map.lost_disk_needing_origin(volume) else { return Ok(()) };
 
@@ -144,7 +144,7 @@ async fn check_nothing_lost(shared: &Shared, state: SnapshotId) -> Result<(), Ap
     Ok(())
 }
 
-/// Waits until no salvage can take the copied blocks back (docs/decisions/0145).
+/// Waits until no salvage can take the copied blocks back (docs/design/snapshots.md#flattening).
 ///
 /// It takes a snapshot, whose boundary follows these blocks in each log. A copy that has the boundary thus has the blocks
 /// too.

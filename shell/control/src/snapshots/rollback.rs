@@ -1,4 +1,4 @@
-//! Starts and executes rollbacks (docs/decisions/0058).
+//! Starts and executes rollbacks (docs/design/snapshots.md#rollbacks).
 
 use super::{queries, take, timed_name};
 use crate::Shared;

@@ -1,4 +1,4 @@
-//! Runs curl(1), which knows this host's proxies and certificate authorities (docs/decisions/0044).
+//! Runs curl(1), which knows this host's proxies and certificate authorities (docs/design/alarms.md#notifications).
 //!
 //! URLs can contain passwords and signatures, and every user of the host can read a command line. curl therefore
 //! reads its options from a pipe.

@@ -1,4 +1,4 @@
-//! Decides which paths of this host a request may name (docs/decisions/0082).
+//! Decides which paths of this host a request may name (docs/design/security.md#host-files).
 //!
 //! Every host has the admin token and can change the map, so neither gives a right to this host's files. Only the Unix
 //! socket and `[paths]` in this host's configuration do.

@@ -1,4 +1,4 @@
-//! Opens and reads the files that a request names, in a child process (docs/decisions/0105).
+//! Opens and reads the files that a request names, in a child process (docs/design/backups.md#hung-shares).
 //!
 //! A thread that waits for a share may not end even on SIGKILL, and the daemon could then not be restarted. Closing a
 //! file waits too, so the daemon never has a descriptor of such a file.

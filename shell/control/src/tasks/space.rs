@@ -1,4 +1,4 @@
-//! Gets the space for a task that writes much data, and watches it (docs/decisions/0066).
+//! Gets the space for a task that writes much data, and watches it (docs/design/copies.md#space-for-large-jobs).
 //!
 //! A task calls [`claim`] before its first write, and stops if [`exhausted`] returns.
 

@@ -1,4 +1,4 @@
-//! Logs the deletions that have waited for a guest (docs/decisions/0157). Their requests may have ended long ago.
+//! Logs the deletions that have waited for a guest (docs/design/control-plane.md#operations). Their requests may have ended long ago.
 
 use crate::Shared;
 use holdfast_cluster::Subject;

@@ -1,7 +1,7 @@
 //! Freezes a guest's file systems through the QEMU guest agent, so that a copy of its disks is consistent.
 //!
 //! Each freeze is first recorded with this host's VM agent, which thaws the guest whatever becomes of the caller
-//! (docs/decisions/0151).
+//! (docs/design/failover.md#thaws).
 
 use super::LocalVms;
 use crate::rpc::host_requests;

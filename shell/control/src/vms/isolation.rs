@@ -1,5 +1,5 @@
 //! Keeps the address filter of this host's QEMU processes current, so that guests on the built-in network reach no
-//! host of the cluster (decision 0081), and no private range that an admin has not listed.
+//! host of the cluster (docs/design/vms.md#built-in-network), and no private range that an admin has not listed.
 
 use super::Driver;
 use crate::Shared;

@@ -1,5 +1,5 @@
 //! The watchdog: a process that outlives the daemon, and freezes each guest whose lease has ended
-//! (docs/decisions/0073). This file is the daemon's side.
+//! (docs/design/failover.md#watchdog). This file is the daemon's side.
 //!
 //! The daemon sends one line of JSON with all its guests after each renewal. An upgraded daemon talks to the watchdog
 //! of an earlier version, so a field of that line must never change. The watchdog greets each daemon with a line that

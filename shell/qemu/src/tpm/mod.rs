@@ -1,4 +1,4 @@
-//! A VM's TPM 2.0, which `swtpm` emulates (docs/decisions/0125).
+//! A VM's TPM 2.0, which `swtpm` emulates (docs/design/vms.md#tpm).
 //!
 //! ```text
 //! QEMU <> relay <> swtpm > state file

@@ -1,4 +1,4 @@
-//! Creates clones of volumes, VMs and images (docs/decisions/0056).
+//! Creates clones of volumes, VMs and images (docs/design/snapshots.md#clones).
 
 use super::cloud_init::{IN_NEW_VM, check_one_login, first_boot};
 use super::snapshots::{Purpose, find_snapshot, find_subject, find_whole_snapshot};

@@ -1,4 +1,4 @@
-//! API handlers that read and replace a VM's first-boot data (docs/decisions/0175), and the parser of that data.
+//! API handlers that read and replace a VM's first-boot data (docs/design/snapshots.md#first-boot-data), and the parser of that data.
 
 use super::vm_refusals::explain;
 use crate::context::Context;

@@ -1,4 +1,4 @@
-//! The API handler that expels a host (docs/decisions/0083).
+//! The API handler that expels a host (docs/design/security.md#expulsion).
 //!
 //! The expulsion is one command. The hosts derive all else from the map, so the handler only checks and waits.
 

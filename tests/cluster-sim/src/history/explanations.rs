@@ -1,4 +1,4 @@
-//! Checks that the first line of `holdfast why` names each single fault and its host (docs/decisions/0165).
+//! Checks that the first line of `holdfast why` names each single fault and its host (docs/design/alarms.md#silent-hosts).
 //!
 //! The table in [`expectation`] has no default, so a new fault compiles only with its answers.
 

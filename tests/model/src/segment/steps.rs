@@ -178,7 +178,7 @@ fn may_activate(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules) -> b
     is_newest && equal && leases_have_ended(state, epoch, bounds, rules)
 }
 
-/// Returns true if no earlier owner can still read (rule H9, decision 0015). Reading requires leases from a
+/// Returns true if no earlier owner can still read (rule H9, docs/design/copies.md#read-leases). Reading requires leases from a
 /// write quorum, and sealed copies renew no older lease. Once `seal_quorum` sealed copies have no such lease
 /// running, the other copies are too few for a write quorum.
 fn leases_have_ended(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules) -> bool {
@@ -447,7 +447,7 @@ fn lease(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Ru
     if answered {
         ownership.leases.insert(copy);
     }
-    // The request has a higher number than all releases so far, so the copy will ignore them (decision 0005).
+    // The request has a higher number than all releases so far, so the copy will ignore them (docs/design/copies.md#handovers).
     if !rules.has(Mutation::ReleasesNewerLease) {
         ownership.releases.remove(copy);
     }

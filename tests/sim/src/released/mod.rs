@@ -1,4 +1,4 @@
-//! Checks that version 0.1 could read all that a cluster in the first format stores and sends (docs/decisions/0143).
+//! Checks that version 0.1 could read all that a cluster in the first format stores and sends (docs/design/control-plane.md#confirming-an-upgrade).
 //!
 //! The check uses the list of types in that release's samples. It does not depend on the product's tables of formats.
 

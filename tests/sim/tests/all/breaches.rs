@@ -1,4 +1,4 @@
-//! Tests what follows a broken invariant (docs/decisions/0159). The final checks of `play` demand every acknowledged write.
+//! Tests what follows a broken invariant (docs/design/copies.md#broken-invariants). The final checks of `play` demand every acknowledged write.
 
 use crate::self_repair::{CLIENT, IDLE, LIMIT, each, first_segment, play};
 use holdfast_alarm::Code;

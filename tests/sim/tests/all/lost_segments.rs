@@ -1,4 +1,4 @@
-//! Tests a segment that loses all its copies, and is recreated with unreadable blocks (docs/decisions/0146).
+//! Tests a segment that loses all its copies, and is recreated with unreadable blocks (docs/design/copies.md#lost-segments).
 
 use crate::self_repair::{CLIENT, IDLE, LIMIT, each, first_segment};
 use holdfast_cluster::{Command, HostCommand, UnixSeconds, VolumeCommand};

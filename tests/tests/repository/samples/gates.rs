@@ -1,4 +1,4 @@
-//! Tests that every addition to the commands since a release is accepted only in a later format (docs/decisions/0143).
+//! Tests that every addition to the commands since a release is accepted only in a later format (docs/design/control-plane.md#confirming-an-upgrade).
 
 use super::types::current_text;
 use super::{ADVICE, format_of, read, releases};

@@ -1,4 +1,4 @@
-//! Tests that this tree reads what each release has written, and with the same meaning (docs/decisions/0141).
+//! Tests that this tree reads what each release has written, and with the same meaning (docs/design/control-plane.md#frozen-formats).
 //!
 //! `tests/samples/` has a folder for each release. With `HOLDFAST_WRITE_SAMPLES=1`, each test first writes its
 //! files into the folder of this tree's version.

@@ -1,4 +1,4 @@
-//! Checks the layers inside `shell/control` (docs/decisions/0117).
+//! Checks the layers inside `shell/control` (docs/design/build.md#services).
 
 use super::*;
 

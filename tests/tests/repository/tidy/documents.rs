@@ -45,9 +45,56 @@ fn pages_missing_from(index: &str, folder: &str, link_prefix: &str) -> Vec<Strin
 }
 
 #[test]
-fn each_decision_is_in_the_index_of_decisions() {
-    let missing = pages_missing_from("docs/decisions/README.md", "docs/decisions/", "");
-    assert_no_violations("add these to their areas in docs/decisions/README.md", missing);
+fn each_design_page_is_in_the_index() {
+    let missing = pages_missing_from("docs/README.md", "docs/design/", "design/");
+    assert_no_violations("give each of these a line in docs/README.md", missing);
+}
+
+/// Returns true if the page has a heading with this anchor.
+fn has_anchor(page: &Path, anchor: &str) -> bool {
+    let anchor_of = |heading: &str| {
+        let kept = heading
+            .trim_start_matches('#')
+            .trim()
+            .chars()
+            .filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+        kept.collect::<String>().to_lowercase().replace(' ', "-")
+    };
+    let text = std::fs::read_to_string(page).unwrap_or_default();
+    text.lines().any(|line| line.starts_with('#') && anchor_of(line) == anchor)
+}
+
+/// A document links relative to its folder. Comments and messages name a page by its path, which begins with `docs/`.
+#[test]
+fn every_link_to_a_heading_arrives() {
+    let is_in_link = |c: char| c.is_alphanumeric() || "/.#-_".contains(c);
+    let mut broken = Vec::new();
+    let mut judged = 0;
+    for source in files(&[".md", ".rs", ".sh", ".toml", ".ts", ".tsx", ".py"]) {
+        let own = root().join(&source.path);
+        let is_document = source.path.ends_with(".md");
+        let starts: Vec<usize> = if is_document {
+            source.text.match_indices("](").map(|(at, _)| at + 2).collect()
+        } else {
+            source.text.match_indices("docs/").map(|(at, _)| at).collect()
+        };
+
+        for start in starts {
+            let link = source.text[start..].split(|c| !is_in_link(c)).next().unwrap_or_default();
+            let Some((path, anchor)) = link.trim_end_matches('.').split_once('#') else { continue };
+            let page = match path {
+                "" => own.clone(),
+                _ if is_document => own.with_file_name(path),
+                _ => root().join(path),
+            };
+            judged += 1;
+            if !has_anchor(&page, anchor) {
+                broken.push(format!("{}: {link}", source.path));
+            }
+        }
+    }
+    assert!(judged > 500, "only {judged} links were found");
+    assert_no_violations("a link to a heading that does not exist", broken);
 }
 
 #[test]

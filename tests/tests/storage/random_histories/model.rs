@@ -47,7 +47,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Returns true if a refusal must leave all blocks unchanged. A larger write is sent in parts (decision 0190).
+    /// Returns true if a refusal must leave all blocks unchanged. A larger write is sent in parts (docs/design/store.md#sharing-a-disk).
     pub fn is_refused_whole(&self) -> bool {
         self.version == 0 || self.blocks.clone().count() * BLOCK <= 128 << 10
     }

@@ -1,4 +1,4 @@
-//! Chooses the leads: the few lines that most likely hold the reason, and so open the report (docs/decisions/0163).
+//! Chooses the leads: the few lines that most likely hold the reason, and so open the report (docs/design/alarms.md#selection).
 //!
 //! A line's weight says how bad it sounds, and the loudest line is often only the last effect. The leads therefore prefer
 //! the first complaint of a moment and its neighbours, and avoid saying the same twice.

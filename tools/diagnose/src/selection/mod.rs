@@ -1,4 +1,4 @@
-//! Selects the lines that are worth reading, by time and novelty (docs/decisions/0071).
+//! Selects the lines that are worth reading, by time and novelty (docs/design/alarms.md#selection).
 //!
 //! 1. `candidates` weighs each sample of each kind, and each fact: by how new it is, and by how bad it sounds.
 //! 2. `moments` groups the candidates by time, and chooses the group that the report is about.

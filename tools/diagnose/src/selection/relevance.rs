@@ -1,4 +1,4 @@
-//! Decides what a headline may claim (docs/decisions/0108).
+//! Decides what a headline may claim (docs/design/alarms.md#causes).
 //!
 //! The rules judge a cause only against the facts that they know. This module checks a cause or a stated reason against
 //! all lines of the moment. If the check fails, the report says that no cause is established.

@@ -1,4 +1,4 @@
-//! `holdfast guard expect`, which approves planned work beforehand (docs/decisions/0107).
+//! `holdfast guard expect`, which approves planned work beforehand (docs/design/guard.md#approvals).
 //!
 //! The command only stores the approval, and waits until the guards apply it. The watching guard does the rest.
 

@@ -1,4 +1,4 @@
-//! Freezes a finding's processes and moves its files aside, in a way that can be taken back (docs/decisions/0070).
+//! Freezes a finding's processes and moves its files aside, in a way that can be taken back (docs/design/guard.md#repair-and-quarantine).
 //!
 //! Each step is written to the quarantine's record before it is taken. An undo looks at what is there, so it can
 //! follow a crash at any point, also one of its own.

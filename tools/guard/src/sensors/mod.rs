@@ -1,4 +1,4 @@
-//! The kernel's reports about files, processes and network interfaces (docs/decisions/0068). No sensor can delay
+//! The kernel's reports about files, processes and network interfaces (docs/design/guard.md#authors). No sensor can delay
 //! the process that it observes.
 
 pub mod files;

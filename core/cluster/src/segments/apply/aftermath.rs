@@ -1,4 +1,4 @@
-//! Updates the map after a salvage, which may have undone writes and fences that the map relied on (docs/decisions/0145).
+//! Updates the map after a salvage, which may have undone writes and fences that the map relied on (docs/design/copies.md#salvage).
 
 use crate::snapshots::{self, mark_doubtful};
 use crate::{BackupJob, BackupWork, ClusterMap, Task, TaskId, TaskWork, UnixSeconds, tasks};

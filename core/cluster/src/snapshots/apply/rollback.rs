@@ -1,4 +1,4 @@
-//! Command handlers for rollbacks (docs/decisions/0058 and 0155).
+//! Command handlers for rollbacks (docs/design/snapshots.md#rollbacks).
 //!
 //! The rollback's task is the only writer of the volumes. It takes a snapshot of their current state, claims its
 //! space, and then overwrites the blocks that differ. If it ends before the claim, it leaves no trace. If it

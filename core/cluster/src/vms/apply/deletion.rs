@@ -1,4 +1,4 @@
-//! Deletions that wait for a guest (docs/decisions/0157).
+//! Deletions that wait for a guest (docs/design/control-plane.md#operations).
 //!
 //! The request marks the VM or the disk. The command that records the guest's exit, or its release of the disk, then
 //! deletes it. Nothing depends on the daemon that took the request.

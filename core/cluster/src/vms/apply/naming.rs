@@ -1,4 +1,4 @@
-//! The name, the tags and the note of a VM (docs/decisions/0118).
+//! The name, the tags and the note of a VM (docs/design/vms.md#names).
 
 use crate::apply::{check_limit, check_name, check_text};
 use crate::{

@@ -1,4 +1,4 @@
-//! The command handler that changes the number of copies (docs/decisions/0097).
+//! The command handler that changes the number of copies (docs/design/copies.md#moves).
 //!
 //! New copies are placed at once, as learners that the owners resync. Surplus copies leave like the old copy of a move
 //! ([`crate::segments::evacuate`]).

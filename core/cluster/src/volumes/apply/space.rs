@@ -1,4 +1,4 @@
-//! Command handlers for the sizes of copies, and for the space that tasks claim (docs/decisions/0066).
+//! Command handlers for the sizes of copies, and for the space that tasks claim (docs/design/copies.md#space-for-large-jobs).
 
 use crate::apply::{Changed, Outcome};
 use crate::snapshots::apply::rollback;

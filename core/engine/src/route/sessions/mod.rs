@@ -30,7 +30,7 @@ pub struct Sessions {
     /// Sessions that go to another shard at the end of this burst.
     leaving: BTreeMap<ConnectionId, SessionTransfer>,
     /// Sessions that disconnected with requests in flight. Their next login is answered only when the volume
-    /// is available again (docs/decisions/0033).
+    /// is available again (docs/design/clients.md#aborts-and-resets).
     ///
     /// Delaying the login avoids I/O errors. The Linux initiator retries a login indefinitely, but fails a
     /// command after several sessions without progress.

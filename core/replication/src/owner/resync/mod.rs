@@ -601,7 +601,7 @@ impl Owner {
         self.propose_add(now, copy, out);
     }
 
-    /// Sets whether the control plane chooses among all complete learners, as it does with failure domains (decision 0181).
+    /// Sets whether the control plane chooses among all complete learners, as it does with failure domains (docs/design/copies.md#exchanges).
     pub fn offer_all_learners(&mut self, on: bool) {
         self.offers_all_learners = on;
     }
@@ -621,7 +621,7 @@ impl Owner {
         }
 
         // A learner takes the place of an in-sync copy on its host, because S never lists a host twice. The
-        // control plane accepts this only if that copy is moving (decision 0050).
+        // control plane accepts this only if that copy is moving (docs/design/copies.md#moves).
         let mut set: Vec<_> =
             self.set.iter().filter(|r| r.host != copy.host).copied().chain([copy]).collect();
         for (other, resync) in self.resyncs.iter().filter(|_| self.offers_all_learners) {

@@ -1,4 +1,4 @@
-//! An owner's side of the queue in which the resyncs of a shard wait (docs/decisions/0148).
+//! An owner's side of the queue in which the resyncs of a shard wait (docs/design/copies.md#resyncs).
 //!
 //! The owner states its demand after each call, and gets its share before the next. It sets no timer while it waits,
 //! because the engine resumes it. A catch-up from the log needs no turn, since a delay could cost it its records.

@@ -2,7 +2,7 @@
 //! runtime kills the host. The harness also provides an in-memory network that can be partitioned, and a
 //! clock for the directors.
 //!
-//! A failure with `[timeout]` in its message can be caused by a busy host, and permits a retry (decision 0035).
+//! A failure with `[timeout]` in its message can be caused by a busy host, and permits a retry (docs/design/build.md#timeouts).
 #![allow(dead_code, reason = "each test file uses its part")]
 
 use bytes::Bytes;

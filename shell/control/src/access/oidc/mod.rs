@@ -1,4 +1,4 @@
-//! The client of OpenID Connect providers (docs/decisions/0128). shell/server has the browser's side of a login.
+//! The client of OpenID Connect providers (docs/design/security.md#login-providers). shell/server has the browser's side of a login.
 //!
 //! Strangers can start logins and invent codes. Each provider therefore has one shared discovery and a short queue.
 //! The work runs in tasks of its own, so that a client gains no turn by cancelling its request.

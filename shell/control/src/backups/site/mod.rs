@@ -1,4 +1,4 @@
-//! Keeps a description of the cluster in each backup target, and restores a whole site from one (docs/decisions/0116).
+//! Keeps a description of the cluster in each backup target, and restores a whole site from one (docs/design/backups.md#restoring-a-site).
 //!
 //! `description`, `settings`, `parts`, `plan` and `adoption` decide without I/O. The other modules do the I/O.
 

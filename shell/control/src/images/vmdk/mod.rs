@@ -1,7 +1,7 @@
-//! Checks and copies a VMware disk with its extents and snapshots (docs/decisions/0123).
+//! Checks and copies a VMware disk with its extents and snapshots (docs/design/vms.md#vmdk).
 //!
 //! A disk has layers: its base, and the changes after each snapshot. A copy takes one layer after the other, each in
-//! ascending chunks, so that a layer and a position say how far it is (docs/decisions/0185).
+//! ascending chunks, so that a layer and a position say how far it is (docs/design/vms.md#runs).
 
 mod chain;
 mod extent;

@@ -1,4 +1,4 @@
-//! Runs `virt-v2v-in-place` on the volumes of an imported VM (docs/decisions/0189).
+//! Runs `virt-v2v-in-place` on the volumes of an imported VM (docs/design/vms.md#guest-preparation).
 //!
 //! The tool mounts the guest's file systems and runs its programs in a VM of its own, but parses the results on the host.
 //! It is therefore treated as hostile. `sandbox.sh` confines it, and there is no weaker fallback.

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the tool that prepares a guest, in a root of its own (docs/decisions/0189). This script is the first process of
+# Runs the tool that prepares a guest, in a root of its own (docs/design/vms.md#guest-preparation). This script is the first process of
 # new namespaces, so all processes and files vanish with it. It ends when its input closes.
 #
 # usage: sandbox.sh TOOL DOMAIN_XML DISK...

@@ -1,5 +1,5 @@
 //! Reads the summary of this host's guard, logs its changes, and stores it in the cluster map
-//! (docs/decisions/0068). It also witnesses the guards of two other hosts. The daemon never waits for the guard,
+//! (docs/design/guard.md#separate-program). It also witnesses the guards of two other hosts. The daemon never waits for the guard,
 //! and works without it.
 
 mod notices;

@@ -1,5 +1,5 @@
 //! Fetches the journals of the hosts that this host witnesses, keeps them, and reports what is wrong with them.
-//! `core/guard` decides (docs/decisions/0070).
+//! `core/guard` decides (docs/design/guard.md#witnesses).
 
 use crate::{Shared, unix_seconds, view};
 use holdfast_alarm::WitnessReport;

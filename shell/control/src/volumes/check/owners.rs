@@ -1,4 +1,4 @@
-//! Has the segments of a volume checked by their owners (docs/decisions/0148).
+//! Has the segments of a volume checked by their owners (docs/design/copies.md#resyncs).
 //!
 //! Segments with data are checked one at a time, to spare the clients. Empty ones cost no reads, so hundreds of them share
 //! one request. The check waits only once for an owner that does not answer, and then skips its segments until it is back.

@@ -1,4 +1,4 @@
-//! Checks the copies on a failed disk after it has returned (docs/decisions/0144).
+//! Checks the copies on a failed disk after it has returned (docs/design/copies.md#failed-disks).
 //!
 //! The copies serve during the check, because each read verifies its checksums. The cluster map remembers that a check
 //! is due, so a restarted daemon begins it again.

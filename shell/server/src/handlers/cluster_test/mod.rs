@@ -1,4 +1,4 @@
-//! The test of a cluster (docs/decisions/0104). It runs as a task, which owns its temporary VM and volumes. The command
+//! The test of a cluster (docs/design/api.md#cluster-test). It runs as a task, which owns its temporary VM and volumes. The command
 //! that ends the task deletes them, so a cancellation or the loss of this host leaves nothing behind.
 
 mod encryption;

@@ -1,4 +1,4 @@
-//! The step of an import that prepares a guest (docs/decisions/0189). It does nothing unless the request has `prepare`.
+//! The step of an import that prepares a guest (docs/design/vms.md#guest-preparation). It does nothing unless the request has `prepare`.
 //!
 //! The preparation is a task of its own. The map cancels it when the import ends, and rolls it back after a failure.
 

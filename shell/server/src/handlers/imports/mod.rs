@@ -1,4 +1,4 @@
-//! API handlers for the import of VMs (docs/decisions/0122).
+//! API handlers for the import of VMs (docs/design/vms.md#imports).
 
 mod guest;
 mod run;
@@ -32,7 +32,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&SCAN_SOURCE, |ask| async move { source_keys(ask.host.caller(), &ask.body.source).await })
 }
 
-/// The part of an import's request that the map must not hold (docs/decisions/0082).
+/// The part of an import's request that the map must not hold (docs/design/security.md#host-files).
 struct Offer {
     caller: Caller,
     source: Source,
