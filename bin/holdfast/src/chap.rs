@@ -2,10 +2,9 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::output;
+use crate::{output, value};
 use clap::Subcommand;
 use holdfast_api::chap::{CHAP, CLEAR_CHAP, ChapAccount, ChapStatus, RemoveChap, SET_CHAP, SetChap};
-use std::io::Read;
 use std::path::PathBuf;
 
 /// Manage the accounts with which iSCSI initiators log in
@@ -47,9 +46,6 @@ fn user(text: &str) -> Result<String, String> {
     let good = (1..=255).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
     if good { Ok(text.to_owned()) } else { Err("1 to 255 printable characters, without spaces".to_owned()) }
 }
-
-/// Maximum number of bytes read from the secret file. Exceeds the length of any valid secret.
-const MAX_READ: u64 = 4096;
 
 impl Chap {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
@@ -113,13 +109,7 @@ fn set_text(chap: &SetChap, before: &ChapStatus, after: &ChapStatus) -> String {
 }
 
 fn secret(path: PathBuf) -> Result<String, Failure> {
-    let mut text = String::new();
-    let read = match path.as_os_str() == "-" {
-        true => std::io::stdin().take(MAX_READ).read_to_string(&mut text),
-        false => std::fs::File::open(&path).and_then(|f| f.take(MAX_READ).read_to_string(&mut text)),
-    };
-    read.map_err(|source| Failure::File { path, source })?;
-    let secret = text.trim_end_matches(['\r', '\n']).to_owned();
+    let secret = value::read_secret(Some(&path))?.unwrap_or_default();
     let good = (12..=255).contains(&secret.len()) && secret.bytes().all(|b| b.is_ascii_graphic());
     if good { Ok(secret) } else { Err(Failure::ChapSecret { len: secret.chars().count() }) }
 }

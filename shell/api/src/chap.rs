@@ -12,6 +12,7 @@ pub struct SetChap {
     /// User name that initiators log in with.
     pub user: String,
     /// CHAP secret: 12 to 255 printable characters.
+    #[serde(deserialize_with = "crate::text::trimmed")]
     pub secret: String,
     /// Ends all iSCSI sessions, so that every initiator must log in again.
     #[serde(default)]
