@@ -285,14 +285,16 @@ impl Notifier {
     /// Sends `message` to all matching targets. Returns the change that records the delivery, or `None` if no
     /// target received the message.
     async fn notify_targets(&self, book: &AlarmRegistry, message: &Message) -> Option<AlarmChange> {
-        let mut is_told = false;
+        let mut attempts = Vec::new();
         for target in book.targets.values() {
             let Some(message) = for_target(message, target.min_severity) else { continue };
-            if self.outbox().holds(&target.name, &message) {
-                continue;
+            if !self.outbox().holds(&target.name, &message) {
+                attempts.push(self.send_or_queue(target, message));
             }
-            is_told |= self.send_or_queue(target, message).await;
         }
+
+        // A target that does not answer must not delay the others.
+        let is_told = join_all(attempts).await.contains(&true);
         let alarms = message.alarms.iter().map(|alarm| alarm.id).collect();
         is_told.then(|| AlarmChange::Notified { alarms, now: unix_seconds() })
     }
