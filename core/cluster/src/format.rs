@@ -65,6 +65,10 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "IDs for pools, rules, policies, targets, API tokens and login providers"),
     (Format::V0_2, "a single verified backup in the status of backups"),
     (Format::V0_3, "a list of clients for each volume, and several CHAP accounts"),
+    (Format::V0_3, "backups of images and templates, and of all volumes by a policy for everything"),
+    (Format::V0_3, "images, templates and snapshot schedules in the recycle bin"),
+    (Format::V0_3, "the limit on the private ranges that new guests reach from the built-in network"),
+    (Format::V0_3, "display names for the senders of mail"),
 ];
 
 /// A daemon's statement in its heartbeats about the formats that it supports.

@@ -179,7 +179,7 @@ mod tests {
         for (path, is_own) in [
             ("/mnt/backup/holdfast", true),
             ("/var/backups", true),
-            ("/home/backups", true),
+            ("/data/backups", true),
             ("/srv/bound/backups", true),
             ("/mnt/memory/backups", true),
             ("/var/usb-stick", true),

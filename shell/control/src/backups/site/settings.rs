@@ -257,7 +257,7 @@ impl Settings {
             [("images", images), ("API tokens", tokens)].iter().filter(|(_, all)| !all.is_empty())
         {
             all.push(format!(
-                "Backups have no {what}. Add these again if you need them: {}.",
+                "These {what} do not return. Add them again if you need them: {}.",
                 some_names(names)
             ));
         }
