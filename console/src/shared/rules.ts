@@ -21,8 +21,8 @@ export const DANGERS: Record<string, Danger[]> = {
   "DELETE /backup-targets/{target}/vanished": [{"harm":"irreversible","warning":"The next pruning deletes the data of the backups that have vanished from target {target}.","when":"always"}],
   "DELETE /bin/{entry}": [{"harm":"irreversible","warning":"The entry of the bin is deleted permanently, with all its data.","when":"always"}],
   "DELETE /certificate": [{"harm":"disruptive","warning":"Browsers will warn, and scripts that verify the certificate will fail.","when":"always"}],
-  "DELETE /chap": [{"harm":"disruptive","warning":"Initiators will need no secret to log in.","when":"always"}],
-  "PUT /chap": [{"harm":"disruptive","warning":"Initiators without this secret can no longer log in.","when":"always"}],
+  "DELETE /chap": [{"harm":"disruptive","warning":"The initiators of each removed account lose their volumes at once.","when":"always"}],
+  "PUT /chap": [{"harm":"disruptive","warning":"Initiators without a secret, or with this account's earlier one, can no longer log in.","when":"always"}],
   "PUT /cluster/shutdown": [{"harm":"disruptive","warning":"All virtual machines shut down, and all daemons stop. You need access to each host to start it again.","when":"always"}],
   "PUT /cluster/update": [{"harm":"disruptive","warning":"Each host installs all updates from its apt sources, and may reboot.","when":"always"},{"field":"allow_downtime","harm":"disruptive","value":"true","warning":"Guests that cannot migrate shut down with their host, and I/O may wait for it.","when":"field"}],
   "POST /cluster/upgrade/confirm": [{"harm":"irreversible","warning":"No host can go back to the earlier version of Holdfast.","when":"always"}],
@@ -38,7 +38,7 @@ export const DANGERS: Record<string, Danger[]> = {
   "POST /hosts/{host}/expel": [{"harm":"irreversible","warning":"Host {host} is expelled permanently, and its copies are given up.","when":"always"},{"field":"accept_loss","harm":"irreversible","value":"true","warning":"Acknowledged writes that have no other copy are lost.","when":"field"}],
   "POST /hosts/{host}/lost": [{"harm":"irreversible","warning":"All copies on host {host} are given up, and do not return by themselves.","when":"always"},{"field":"accept_loss","harm":"irreversible","value":"true","warning":"Acknowledged writes that have no other copy are lost.","when":"field"},{"harm":"irreversible","warning":"","when":"losses"}],
   "POST /hosts/{host}/stop": [{"harm":"disruptive","warning":"The daemon of host {host} stops. You can start it again only on that host.","when":"always"}],
-  "DELETE /images/{image}": [{"harm":"irreversible","warning":"Image {image} is deleted permanently. VMs that were created from it are not affected.","when":"always"}],
+  "DELETE /images/{image}": [{"harm":"disruptive","warning":"Image {image} is deleted. VMs that were created from it are not affected.","when":"always"},{"field":"now","harm":"irreversible","value":"true","warning":"The bin does not keep image {image}.","when":"field"}],
   "DELETE /join-tokens/{token}": [{"harm":"disruptive","warning":"No host can join with token {token} any more.","when":"always"}],
   "PUT /login-policy": [{"field":"require_totp","harm":"disruptive","value":"true","warning":"Users without a second factor can do nothing else until they have enrolled one.","when":"field"}],
   "DELETE /login-providers/{provider}": [{"harm":"disruptive","warning":"Everybody who logged in at {provider} is logged out, and its groups lose their roles.","when":"always"}],
@@ -48,6 +48,7 @@ export const DANGERS: Record<string, Danger[]> = {
   "DELETE /rules/{rule}": [{"harm":"disruptive","warning":"Rule {rule} is deleted, and no longer limits where its VMs run.","when":"always"}],
   "POST /salvage": [{"harm":"irreversible","warning":"Salvaging volumes may lose acknowledged writes.","when":"always"},{"harm":"irreversible","warning":"","when":"losses"}],
   "POST /trust/reset": [{"harm":"irreversible","warning":"The old keys, tokens and passwords never work again.","when":"always"}],
+  "PATCH /user-network": [{"field":"narrow_all","harm":"disruptive","value":"true","warning":"All guests on the network `user` lose their connections to private ranges that are not listed.","when":"field"}],
   "DELETE /users/{user}": [{"harm":"disruptive","warning":"User {user} loses all roles, and their sessions and join tokens end.","when":"always"}],
   "POST /vm-actions": [{"field":"action","harm":"disruptive","value":"stop","warning":"This cuts the power of the selected guests. They lose unsaved data.","when":"field"},{"field":"action","harm":"disruptive","value":"shutdown","warning":"The selected guests shut down.","when":"field"},{"field":"action","harm":"disruptive","value":"restart","warning":"The selected guests shut down and start again.","when":"field"}],
   "DELETE /vms/{vm}": [{"field":"force","harm":"disruptive","value":"true","warning":"If {vm} runs, it stops as in a power cut.","when":"field"},{"field":"now","harm":"irreversible","value":"true","warning":"Virtual machine {vm} and its own disks are deleted permanently.","when":"field"}],
@@ -151,4 +152,4 @@ export type TagRoute =
   | "POST /volumes/{volume}/resize"
   | "GET /watch"
   | "GET /why/{object}";
-export type Collection = "admin-token" | "alarm-targets" | "alarms" | "api-tokens" | "backup-policies" | "backup-targets" | "backups" | "bin" | "certificate" | "chap" | "cluster-test" | "cluster" | "cpus" | "credentials" | "diagnosis" | "disks" | "domains" | "events" | "grants" | "ha" | "held-space" | "hosts" | "images" | "import-fingerprints" | "import-plans" | "imports" | "join" | "join-tokens" | "login" | "login-links" | "login-options" | "login-policy" | "login-providers" | "logout" | "me" | "mutes" | "network-check" | "networks" | "pools" | "rules" | "salvage" | "stats" | "status" | "summary" | "tasks" | "trust" | "uploads" | "users" | "vm-actions" | "vm-balance" | "vm-batch" | "vms" | "volumes" | "watch" | "why";
+export type Collection = "admin-token" | "alarm-targets" | "alarms" | "api-tokens" | "backup-policies" | "backup-targets" | "backups" | "bin" | "certificate" | "chap" | "cluster-test" | "cluster" | "cpus" | "credentials" | "diagnosis" | "disks" | "domains" | "events" | "grants" | "ha" | "held-space" | "hosts" | "images" | "import-fingerprints" | "import-plans" | "imports" | "join" | "join-tokens" | "login" | "login-links" | "login-options" | "login-policy" | "login-providers" | "logout" | "me" | "mutes" | "network-check" | "networks" | "pools" | "rules" | "salvage" | "stats" | "status" | "summary" | "tasks" | "trust" | "uploads" | "user-network" | "users" | "vm-actions" | "vm-balance" | "vm-batch" | "vms" | "volumes" | "watch" | "why";

@@ -10,7 +10,7 @@ export type ActOnVms = { action: VmAction; names?: (string)[]; tags?: (string)[]
 export type AddAlarmTarget = { min_severity?: Severity | null; name: string; via: Via; };
 
 /** A request to add a backup target. */
-export type AddBackupTarget = { append_only?: boolean; bytes_per_second?: number | null; check_bytes?: number | null; chunk_bytes?: number | null; create?: boolean; credentials?: Record<string, string>; location: string; name?: string; password?: string | null; };
+export type AddBackupTarget = { append_only?: boolean; bytes_per_second?: number | null; check_bytes?: number | null; chunk_bytes?: number | null; create?: boolean; credentials?: Record<string, string>; force?: boolean; location: string; name?: string; password?: string | null; };
 
 /** A request to add a disk. */
 export type AddDisk = { path: string; pool?: string | null; size?: number | null; wipe?: boolean; };
@@ -52,10 +52,13 @@ export type Alarm = { acknowledged?: Acknowledged | null; advice: string; caused
 export type AlarmList = { items: (Alarm)[]; next?: string | null; revision: number; total: number; };
 
 /** A recipient of alarm notifications. */
-export type AlarmTarget = { id?: number | null; kind: string; min_severity: Severity; name: string; recipients?: (string)[]; revision?: string; to: string; };
+export type AlarmTarget = { id?: number | null; kind: string; min_severity: Severity; name: string; recipients?: (string)[]; revision?: string; test?: AlarmTargetTest | null; to: string; };
 
 /** A page of a list. */
 export type AlarmTargetList = { items: (AlarmTarget)[]; next?: string | null; revision: number; total: number; };
+
+/** The result of a test message. After a failure, the target stays, the message is retried, and the alarm `notifications-failing` is raised. */
+export type AlarmTargetTest = { accepted: boolean; reason?: string | null; refused_recipients?: (string)[]; };
 
 /** A kind of frame that a guest may send only with the operator's permission. - `mac-spoofing`: Frames from other MAC addresses, as nested hypervisors, bridges and VRRP send them. - `dhcp-server`: DHCP answers and relayed requests, and IPv6 router advertisements. - `spanning-tree`: Frames of the spanning tree protocols, including PVST+. */
 export type Allowance = "mac-spoofing" | "dhcp-server" | "spanning-tree";
@@ -69,7 +72,7 @@ export type ApiToken = { created_by?: string | null; created_ms: number; expires
 /** A page of a list. */
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
 
-/** A complete backup of a volume or a virtual machine. */
+/** A complete backup of a virtual machine, a volume or an image. */
 export type Backup = { created_ms: number; disks?: (string)[]; id: string; missing_bytes?: number; name: string; name_reused?: boolean; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; warning?: string | null; withheld?: boolean; };
 
 /** The outcome of a backup, a verification or a pruning. */
@@ -84,13 +87,13 @@ export type BackupList = { items: (Backup)[]; next?: string | null; revision: nu
 /** The password of a backup target. */
 export type BackupPassword = { password: string; };
 
-/** A schedule of backups for many virtual machines and volumes. A change that repeats `id` or `revision` is refused if the policy has others by now. */
-export type BackupPolicy = { all?: boolean; except?: (string)[]; exclude_disks?: (string)[]; id?: number | null; name: string; rehearse?: RehearsalPlan | null; revision?: string; schedule: Schedule; tags?: (string)[]; target: string; vms?: (string)[]; volumes?: (string)[]; };
+/** A schedule of backups for many virtual machines, volumes and images. A change that repeats `id` or `revision` is refused if the policy has others by now. */
+export type BackupPolicy = { all?: boolean; except?: (string)[]; except_images?: (string)[]; except_volumes?: (string)[]; exclude_disks?: (string)[]; id?: number | null; images?: (string)[]; name: string; rehearse?: RehearsalPlan | null; revision?: string; schedule: Schedule; tags?: (string)[]; target: string; vms?: (string)[]; volumes?: (string)[]; };
 
 /** A page of a list. */
 export type BackupPolicyList = { items: (BackupPolicy)[]; next?: string | null; revision: number; total: number; };
 
-/** The state of the backups of a volume or a virtual machine in one target. */
+/** The state of the backups of a virtual machine, a volume or an image in one target. */
 export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | null; excepted: boolean; last_ms?: number | null; name: string; next_ms?: number | null; policies: (string)[]; rehearsals?: RehearsalStatus; target?: string | null; target_check?: BackupAttempt | null; type: SubjectType; verified_age_seconds?: number | null; };
 
 /** A page of a list. */
@@ -108,7 +111,7 @@ export type BalanceState = "balanced" | "rebalancing" | "waiting" | "uneven" | "
 /** A request to begin the upload of an image. Its `source` is required, and is the name of the client's file. */
 export type BeginUpload = { checksum?: string | null; checksums?: string | null; copies?: number | null; for_import?: boolean; from_vm?: string | null; kind?: ImageKind | null; name: string; pool?: string | null; size: number; source?: string | null; };
 
-/** A deleted volume or virtual machine that can be restored. */
+/** A deleted volume, virtual machine or image that can be restored. */
 export type BinEntry = { deleted_ms: number; expires_ms: number; held_by: (Holder)[]; id: number; name: string; size: number; tags?: (string)[]; type: SubjectType; warnings?: (string)[]; };
 
 /** A page of a list. */
@@ -128,6 +131,9 @@ export type ChangeAlarmTarget = { from?: string | null; min_severity?: Severity 
 
 /** A request to change a backup target. Omitted fields keep their values. */
 export type ChangeBackupTarget = { append_only?: boolean | null; bytes_per_second?: number | null; check_bytes?: number | null; credentials?: Record<string, string>; location?: string | null; password?: string | null; };
+
+/** A request to change the clients that may open a volume and its snapshots. A client is `chap:USER` for iSCSI, `nbd:ADDRESS` or `nbd:NETWORK/PREFIX` for NBD from another host, or `local:ACCOUNT` for an account in `local_users`. */
+export type ChangeClients = { add_clients?: (string)[]; clients?: (string)[] | null; remove_clients?: (string)[]; };
 
 /** A request to change the settings of the cluster. */
 export type ChangeClusterSettings = { migration_rate: number; };
@@ -159,6 +165,9 @@ export type ChangeRule = { add_tags?: (string)[]; add_vms?: (string)[]; domains?
 /** An admin's request to reset a user's password or second factor. It ends the user's sessions. */
 export type ChangeUser = { password?: string | null; remove_totp?: boolean; };
 
+/** A change of the built-in network. Omitted fields stay as they are. */
+export type ChangeUserNetwork = { add_ranges?: (string)[]; narrow?: (string)[]; narrow_all?: boolean; ranges?: (string)[] | null; remove_ranges?: (string)[]; };
+
 /** A request to reconfigure a virtual machine. Omitted fields stay unchanged. */
 export type ChangeVm = { add_after?: (string)[]; add_tags?: (string)[]; after?: (string)[] | null; boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; copies?: number | null; cores_per_socket?: number | null; cpu?: string | null; cpus?: number | null; force?: boolean; freeze?: boolean | null; high_availability?: boolean | null; lower?: boolean; memory?: number | null; name?: string | null; note?: string | null; overcommit?: boolean; physical_block_size?: number | null; priority?: number | null; ready?: Readiness | null; ready_delay_seconds?: number | null; remove_after?: (string)[]; remove_tags?: (string)[]; secure_boot?: boolean | null; tags?: (string)[] | null; tpm?: boolean | null; uefi?: boolean | null; upgrade_hardware?: boolean; wait_seconds?: number | null; windows?: boolean | null; };
 
@@ -177,8 +186,11 @@ export type ChangedCopies = { volumes: (string)[]; };
 /** A virtual machine after a change. */
 export type ChangedVm = { boot: (BootDevice)[]; canonical_uuid?: string; cdroms: (string)[]; changed_copies?: ChangedCopies | null; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; imported_bytes?: number | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; losses?: (string)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; should_run?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; temporary?: boolean; tpm?: boolean; uefi: boolean; upgrade_hardware?: boolean; uuid: string; warnings?: (string)[]; windows: boolean; };
 
-/** The CHAP account, without its secret. */
-export type ChapStatus = { user?: string | null; };
+/** An account with which iSCSI initiators log in. */
+export type ChapAccount = { user: string; volumes: (string)[]; };
+
+/** The CHAP accounts, without their secrets. */
+export type ChapStatus = { accounts?: (ChapAccount)[]; user?: string | null; };
 
 /** A chart. */
 export type Chart = { lines: (Line)[]; title: string; unit: Unit; };
@@ -448,7 +460,7 @@ export type ImportReport = { error?: ApiError | null; interruption?: string | nu
 export type ImportState = "waiting" | "checking" | "copying" | "ready" | "imported" | "already-imported" | "refused" | "failed" | "cancelled" | "awaits-last-run" | "preparing" | "unprepared";
 
 /** A request to import virtual machines. They are created stopped. */
-export type ImportVms = { copies?: number | null; datastores?: Record<string, string>; disk_bus?: DiskBus | null; except?: (string)[]; fingerprint?: string | null; interface_model?: InterfaceModel | null; interface_networks?: (string)[]; name?: string | null; names?: Record<string, string>; networks?: Record<string, string>; new_identity?: boolean; only?: (string)[]; overcommit?: boolean; password?: string | null; pool?: string | null; prepare?: boolean; settings?: VmSettingsPatch; source?: string; ssh_key?: string | null; tags?: (string)[]; upload?: string | null; warm?: boolean; without?: (string)[]; xml?: string | null; };
+export type ImportVms = { accept_unclean?: boolean; copies?: number | null; datastores?: Record<string, string>; disk_bus?: DiskBus | null; except?: (string)[]; fingerprint?: string | null; interface_model?: InterfaceModel | null; interface_networks?: (string)[]; name?: string | null; names?: Record<string, string>; networks?: Record<string, string>; new_identity?: boolean; only?: (string)[]; overcommit?: boolean; password?: string | null; pool?: string | null; prepare?: boolean; settings?: VmSettingsPatch; source?: string; ssh_key?: string | null; tags?: (string)[]; upload?: string | null; warm?: boolean; without?: (string)[]; xml?: string | null; };
 
 /** A virtual machine of a source. */
 export type ImportedVm = { boot_disk?: string | null; changed: (string)[]; devices?: (SourceDevice)[]; elapsed_ms?: number | null; error?: ApiError | null; estimated_ms?: number | null; filtered: (string)[]; is_continued?: boolean; key: string; left_out: (string)[]; name: string; obstacles?: (ApiError)[]; original_name: string; preparations: (string)[]; progress?: Progress | null; read_bytes: number; source_networks: (string)[]; state: ImportState; vm?: CreateVm | null; warnings?: (string)[]; };
@@ -738,7 +750,7 @@ export type Session = { host: number; initiator: string; of_vm?: boolean; protoc
 /** A request to install or replace the certificate on all hosts. */
 export type SetCertificate = { chain: string; key: string; name: string; };
 
-/** A request to require CHAP for iSCSI logins. The API never returns the secret. */
+/** A request to add a CHAP account, or to replace its secret. The API never returns the secret. */
 export type SetChap = { disconnect?: boolean; secret: string; user: string; };
 
 /** A request to change the number of copies. */
@@ -771,7 +783,7 @@ export type ShutdownState = "running" | "stopping-vms" | "stopping-hosts" | "awa
 /** The progress of a shutdown as one host sees it, or the plan of a dry run. */
 export type ShutdownStatus = { missing_hosts: (string)[]; seconds_left: number; state: ShutdownState; tasks: (string)[]; vms: (GuestShutdown)[]; volumes_in_use: (string)[]; };
 
-/** A virtual machine or a volume of a site. */
+/** A virtual machine, a volume or an image of a site. */
 export type SiteObject = { backup?: string | null; backup_ms?: number | null; data_bytes: number; name: string; priority?: number | null; ran: boolean; step: SiteStep; type: SubjectType; };
 
 /** The work that the restore of a site would do. */
@@ -822,8 +834,8 @@ export type Status = { answered_by: number; cluster: string; control_quorum: boo
 /** The object that a problem affects. */
 export type Subject = { id: string; type: ObjectType; };
 
-/** The kind of object that has snapshots or backups. - `volume`: A single volume. - `vm`: A virtual machine with all its disks. */
-export type SubjectType = "volume" | "vm";
+/** The kind of object that has snapshots or backups. - `volume`: A single volume. - `vm`: A virtual machine with all its disks. - `image`: An image, or a template with all its disks. */
+export type SubjectType = "volume" | "vm" | "image";
 
 /** The cluster's load, and the protection of its virtual machines. */
 export type Summary = { backups: (ProtectionCount)[]; ha: HaStatus; hosts: (HostSummary)[]; restarts: (Restarts)[]; total?: TotalLoad | null; };
@@ -918,6 +930,9 @@ export type UserDataKind = "cloud-init" | "ignition" | "talos" | "answer-file";
 /** A page of a list. */
 export type UserList = { items: (User)[]; next?: string | null; revision: number; total: number; };
 
+/** The built-in network `user`. Its guests reach public addresses, DNS at their host's name servers, and these ranges. */
+export type UserNetwork = { ranges: (string)[]; wide_vms: (string)[]; };
+
 /** The outcome of a check. - `ok`: The check passed. - `skipped`: The check could not be made. - `warning`: The cluster works, but slower or less safely than it could. - `failed`: The cluster is not ready for use. */
 export type Verdict = "ok" | "skipped" | "warning" | "failed";
 
@@ -1003,10 +1018,10 @@ export type VmWorkBackup = { target: string; };
 export type VmWorkTag = { add?: (string)[]; remove?: (string)[]; };
 
 /** A volume. */
-export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations_version?: number | null; revision: string; rollback?: RollbackState | null; size: number; snapshots: number; };
+export type Volume = { clients?: (string)[]; copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations_version?: number | null; revision: string; rollback?: RollbackState | null; size: number; snapshots: number; };
 
 /** A volume with details of its segments and sessions. */
-export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations?: Reservations | null; reservations_version?: number | null; revision: string; rollback?: RollbackState | null; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots: number; urls: (VolumeUrls)[]; };
+export type VolumeDetail = { clients?: (string)[]; copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations?: Reservations | null; reservations_version?: number | null; revision: string; rollback?: RollbackState | null; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots: number; urls: (VolumeUrls)[]; };
 
 /** A page of a list. */
 export type VolumeList = { items: (Volume)[]; next?: string | null; revision: number; total: number; };

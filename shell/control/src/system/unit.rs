@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn only_a_share_or_another_disk_is_apart_from_the_system() {
-        let mounted = "/dev/sda2 / btrfs rw\n/dev/sda3 /var ext4 rw\n/dev/sda2 /home btrfs subvol=/@home\n\
+        let mounted = "/dev/sda2 / btrfs rw\n/dev/sda3 /var ext4 rw\n/dev/sda2 /data btrfs subvol=/@data\n\
                        /dev/sda3 /srv/bound ext4 rw\nnone /mnt/memory tmpfs rw\n/dev/sdb1 /var/usb ext4 rw\n\
                        systemd-1 /mnt/my\\040nas autofs rw\nnas:/a /mnt/my\\040nas nfs4 rw\n";
         let tables = MountTables { wanted: String::new(), mounted: mounted.into() };
