@@ -204,6 +204,7 @@ fn a_changed_network_keeps_its_identity_but_never_gives_its_bridge_another_devic
 #[test]
 fn a_mac_address_is_taken_on_every_network_of_the_same_vlan() {
     let mut map = cluster(1);
+    map.format = Format::V0_2;
     ok(&mut map, add("lan", "br0", None));
     ok(&mut map, add("same", "br0", None));
     ok(&mut map, add("other", "br1", None));
