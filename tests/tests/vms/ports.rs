@@ -326,8 +326,10 @@ fn filters_return_at_once_after_a_flush_of_the_ruleset() {
         let ports: usize = std::env::var("HOLDFAST_PORTS").map_or(2, |text| text.parse().unwrap());
         let mut host = Host::new();
         host.check("hfb-1", Some("wire"), Vlans::Untagged);
+
+        // Filters are loaded in the order of their names, so that of the guest comes last.
         for number in 2..=ports {
-            let port = Port { name: format!("hft{number}-0"), ..host.port.clone() };
+            let port = Port { name: format!("hft0{number}-0"), ..host.port.clone() };
             host.runtime.block_on(host.bridges.connect(&port, None, false)).unwrap();
         }
         let listing = || {
