@@ -308,11 +308,11 @@ fn bad_files_are_refused_and_the_key_is_never_shown() {
         ([NAME, "good.pem", "pkcs8.key"], "is encrypted"),
         ([NAME, "good.pem", "legacy.key"], "is encrypted"),
         ([NAME, "good.pem", "one-line.key"], "not a private key"),
-        ([NAME, "good.pem", "endless"], "the field key is"),
-        ([NAME, "endless", "endless"], "the field chain is"),
+        ([NAME, "good.pem", "endless"], "more than 4 MiB"),
+        ([NAME, "endless", "endless"], "more than 4 MiB"),
         ([NAME, "long.pem", "good.key"], "longer than"),
         ([NAME, "good.key", "good.pem"], "not a list of certificates"),
-        ([NAME, "good.der", "good.key"], "not a list of certificates"),
+        ([NAME, "good.der", "good.key"], "convert DER with"),
         ([NAME, "extra.pem", "good.key"], "certificate 3 of the chain is not an issuer"),
     ] {
         let said = company.set(&cluster, input, &[]).unwrap_err();
