@@ -51,6 +51,8 @@ pub enum UserDataError {
     NotMapping,
     #[error("the user-data is not valid JSON in line {line}")]
     NotJson { line: usize },
+    #[error("the script's lines end with CR alone, but must end with LF or CRLF")]
+    CarriageReturns,
 }
 
 /// Removes a byte order mark and white space from the start of user-data, if the guest would stumble over them.
@@ -74,6 +76,9 @@ pub fn check_user_data(text: &str) -> Result<UserDataKind, UserDataError> {
     }
     if lower.split_whitespace().next() == Some(CLOUD_CONFIG) {
         return check_yaml(text).map(|()| UserDataKind::CloudInit);
+    }
+    if lower.starts_with("#!") && lower.lines().next().is_some_and(|first| first.contains('\r')) {
+        return Err(UserDataError::CarriageReturns);
     }
     let is_mime =
         lower.lines().take_while(|line| !line.is_empty()).any(|line| line.starts_with("mime-version:"));
@@ -135,6 +140,8 @@ mod tests {
         ] {
             assert_eq!(check_user_data(text), Ok(UserDataKind::CloudInit), "{text}");
         }
+        assert_eq!(check_user_data("#!/bin/sh\r\ntrue\r\n"), Ok(UserDataKind::CloudInit));
+        assert_eq!(check_user_data("#!/bin/sh\rtrue\r"), Err(UserDataError::CarriageReturns));
         assert_eq!(check_user_data(" \n"), Err(UserDataError::Empty));
         assert_eq!(check_user_data("users:\n  - name: ada\n"), Err(UserDataError::NoHeader));
         assert_eq!(check_user_data("#cloud-config\n- ada\n"), Err(UserDataError::NotMapping));
