@@ -219,7 +219,7 @@ pub async fn published_checksum(list: &str, source: &str, may_be_local: bool) ->
 fn find_checksum(list: &str, file: &str) -> Option<String> {
     let line = list.lines().find_map(|line| {
         let (sum, name) = line.split_once(char::is_whitespace)?;
-        (name.trim_start().trim_start_matches('*') == file).then_some(sum)
+        (name.trim().trim_start_matches('*') == file).then_some(sum)
     })?;
     normalise_checksum(line)
 }
