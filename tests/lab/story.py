@@ -102,7 +102,7 @@ def configure():
     manual(ALPHA, "holdfast alarm target add pager --webhook https://pager.example.org/holdfast --secret-file secret --min-severity critical",
            {"https://pager.example.org": "http://198.51.100.254", "critical": "warning"})
     on_all(lambda server: manual(server, "holdfast alarm target test"))
-    require([message["kind"] for message in messages()] == ["test"] * 3, messages())
+    require([message["kind"] for message in messages()] == ["test"] * 4, messages())
 
 
 def prove():

@@ -103,7 +103,7 @@ pub struct AlarmTarget {
     /// Minimum severity of the alarms sent to this target.
     pub min_severity: Severity,
     /// Result of the test message. Only the answer to a request that adds the target, or changes more than its severity,
-    /// has one. A dry run has none.
+    /// has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub test: Option<AlarmTargetTest>,
 }

@@ -1,11 +1,11 @@
 //! Tests alarm delivery with real faults, third-party mail servers, an Alertmanager and a webhook.
 
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::command::{output_of, run};
+use holdfast_tests::command::{run, succeed};
 use holdfast_tests::namespaces::isolated;
 use holdfast_tests::post::{MailServer, WebServer};
 use holdfast_tests::postfix::{self, Postfix};
-use holdfast_tests::process::{ChildGuard, binary};
+use holdfast_tests::process::ChildGuard;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{until, wait_for};
 use serde_json::{Value, json};
@@ -188,15 +188,13 @@ fn a_message_counts_as_delivered_only_where_it_has_arrived() {
         let said = cluster.cli(host, &["alarm", "target", "add", "prometheus", "--alertmanager", &url]);
         assert!(said.contains("accepted a test") && alerts().contains("Holdfast test"), "{said}");
 
-        // An unchanged target and a dry run send nothing.
-        let same =
-            ["alarm", "target", "set", "night", "--from", sender, "--to", to, "--min-severity", "info"];
-        assert_eq!(cluster.json(host, &same)["test"], Value::Null);
-        let mail =
-            json!({"server": postfix::URL, "from": sender, "to": ["anna@example.org; bob@example.org"]});
-        let dry = json!({"name": "dry", "via": {"mail": mail}});
-        let dry = cluster.post(host, "/v1/alarm-targets?dry_run=true", &dry).expect("it is valid");
-        assert_eq!(dry["recipients"], json!(["anna@example.org", "bob@example.org"]));
+        // The API reads a list as the command does, so this changes nothing, and sends nothing.
+        let socket = cluster.dir(host).join("run/api.sock").display().to_string();
+        let same = json!({"from": sender, "to": [to], "min_severity": "info"}).to_string();
+        let url = "http://holdfast/v1/alarm-targets/night";
+        let saved = succeed("curl", &["-s", "--unix-socket", &socket, "-X", "PATCH", "--json", &same, url]);
+        let saved: Value = serde_json::from_str(&saved).expect("JSON");
+        assert!(saved["min_severity"] == "info" && saved["test"].is_null(), "{saved}");
 
         // The alarm reaches the others. Its retry goes to the refused recipient alone.
         cluster.wait_alarm(host, "notifications-failing", "refused gone@example.org (550 5.1.1");
@@ -246,8 +244,6 @@ fn is_failing(cluster: &Cluster) -> bool {
 fn refusals_over_http_are_failures(cluster: &Cluster, host: usize) {
     let web = WebServer::start("127.0.0.1");
     let url = format!("{}/hooks/s3cr3t-key", web.url());
-    let program = binary().to_string_lossy();
-    let dir = cluster.dir(host).to_string_lossy();
 
     let moved = "301 Moved\r\nLocation: https://127.0.0.1:1/hooks/s3cr3t-key";
     let long = format!("No hook at /hooks/s3cr3t-key {}", "x".repeat(1 << 20));
@@ -257,10 +253,8 @@ fn refusals_over_http_are_failures(cluster: &Cluster, host: usize) {
         ("chat", "200 OK", r#"{"success":false,"error":"no room"}"#, "no room"),
     ] {
         web.answer(head, body);
-        let added =
-            output_of(&program, &["alarm", "target", "add", kind, &format!("--{kind}"), &url, "--dir", &dir]);
-        let warning = String::from_utf8_lossy(&added.stderr);
-        assert!(added.status.success() && warning.contains(reason) && warning.len() < 500, "{warning}");
+        let said = cluster.cli(host, &["alarm", "target", "add", kind, &format!("--{kind}"), &url]);
+        assert!(said.contains("FAILED") && said.contains(reason) && said.len() < 500, "{said}");
     }
 
     let said = cluster.refused(host, &["alarm", "target", "test"]);

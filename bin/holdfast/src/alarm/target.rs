@@ -231,21 +231,18 @@ impl Set {
     }
 }
 
-/// Prints a new or changed target with the result of its test. A failed test is only a warning, because the target is saved.
+/// Prints a new or changed target with the result of its test. A failed test is no error, because the target is saved.
 fn print_saved(context: &Context, target: &AlarmTarget, mut text: String) -> Result<(), Failure> {
-    if target.test.as_ref().is_some_and(|test| test.accepted) {
-        text += " It accepted a test notification.";
+    match target.test.as_ref().map(|test| &test.reason) {
+        None => {}
+        Some(None) => text += " It accepted a test notification.",
+        Some(Some(reason)) => {
+            let again = format!("`holdfast alarm target test {}` tests again", target.name);
+            text += &format!("\nIts test notification FAILED: {}", output::printable(reason));
+            text += &format!("\nThe notification is retried, and the failure raises an alarm. {again}.");
+        }
     }
-    output::done(context.json(), target, &text)?;
-
-    let Some(reason) = target.test.as_ref().and_then(|test| test.reason.as_ref()) else { return Ok(()) };
-    output::warnings(&[
-        format!("The test notification failed: {reason}"),
-        format!(
-            "It is retried, and raises an alarm. `holdfast alarm target test {}` tests again.",
-            target.name
-        ),
-    ])
+    output::done(context.json(), target, &text)
 }
 
 /// Returns the URL from the command line, or else from the file.

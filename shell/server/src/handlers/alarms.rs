@@ -314,13 +314,8 @@ impl Context {
         Ok(shown)
     }
 
-    /// Tests a new or changed target, unless this is a dry run. A failure undoes nothing, because the server may be set
-    /// up later.
+    /// Tests a new or changed target. A failure undoes nothing, because the server may be set up later.
     async fn test_saved_target(&self, target: NotificationTarget) -> Option<AlarmTargetTest> {
-        if self.caller().dry_run {
-            return None;
-        }
-
         // The target is saved, so its test must end even if the client leaves.
         let shared = self.shared.clone();
         let test = tokio::spawn(async move {
