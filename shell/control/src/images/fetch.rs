@@ -4,12 +4,13 @@
 
 use super::image_file::{SourceInfo, check_not_foreign};
 use super::{last_line, last_stderr_line};
-use crate::system::curl::{Curl, without_secrets};
+use crate::system::curl::{Curl, failure, url_secrets, without_secrets};
 use crate::system::host_paths::only_at_socket;
 use holdfast_api::size::show;
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::ImageKind;
+use holdfast_types::text::quote_server;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::Stdio;
@@ -31,6 +32,8 @@ const SPARE_BYTES: u64 = 256 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 const MAX_REDIRECTS: usize = 20;
+/// The HTTP statuses that come with a whole file. curl also succeeds with others, such as a redirect without an address.
+const WHOLE_FILE: [&str; 2] = ["200", "203"];
 
 /// Prepares a request. Unless `may_be_local` is set, it goes only to checked addresses, and follows no redirect.
 async fn curl(url: &str, may_be_local: bool) -> Result<Curl, ApiError> {
@@ -126,7 +129,7 @@ async fn request_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Answ
     let failed =
         |what: String| ApiError::new(ErrorKind::Refused, format!("{}: {what}", without_secrets(url)));
     // Print the headers of all responses, including redirects, before the body.
-    let child = curl.set("dump-header", "-").spawn(Stdio::piped()).await;
+    let child = curl.set("dump-header", "-").flag("no-fail").spawn(Stdio::piped()).await;
     let mut child = child.map_err(|e| failed(e.to_string()))?;
 
     const HEADER_BYTES: u64 = 64 << 10;
@@ -137,31 +140,51 @@ async fn request_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Answ
 
     // Skip the headers of each response. The last response gives the length and the status.
     let mut length = None;
+    let mut status = String::new();
+    let mut secrets = url_secrets(url);
     let mut content = said.as_slice();
-    let mut is_redirect = false;
     while content.starts_with(b"HTTP/") {
         let end = content
             .windows(4)
             .position(|w| w == b"\r\n\r\n")
             .ok_or_else(|| failed("invalid response".into()))?;
-        let head = String::from_utf8_lossy(&content[..end]).to_ascii_lowercase();
-        length =
-            head.lines().find_map(|l| l.strip_prefix("content-length:")).and_then(|n| n.trim().parse().ok());
-        is_redirect = head.split(' ').nth(1).is_some_and(|status| status.starts_with('3'));
+        let head = String::from_utf8_lossy(&content[..end]);
+        length = header(&head, "content-length").and_then(|n| n.parse().ok());
+        status = head.split_whitespace().nth(1).unwrap_or_default().into();
+        secrets.extend(header(&head, "location").map(url_secrets).unwrap_or_default());
         content = &content[end + 4..];
     }
 
-    if is_redirect && !may_be_local {
-        return Ok(Answer::Redirect(last_stderr_line(&mut child).await));
+    if status.starts_with('3') && !may_be_local {
+        let target = last_stderr_line(&mut child).await;
+        if target.contains("://") {
+            return Ok(Answer::Redirect(target));
+        }
+    }
+
+    // If the output has ended by itself, the transfer may have been cut short.
+    let refused = |what: String| failed(what).hint("check the URL, and that this host can reach it");
+    if (said.len() as u64) < most + HEADER_BYTES
+        && let Some(why) = failure(&child.wait_with_output().await.map_err(|e| failed(e.to_string()))?)
+    {
+        return Err(refused(quote_server(&why, &secrets)));
+    }
+    if !WHOLE_FILE.contains(&status.as_str()) {
+        let reason = quote_server(&String::from_utf8_lossy(content), &secrets);
+        return Err(refused(format!("the server answered {status} {reason}").trim_end().into()));
     }
     if content.is_empty() {
-        return Err(
-            failed(last_stderr_line(&mut child).await).hint("check the URL, and that this host can reach it")
-        );
+        return Err(refused("the file is empty".into()));
     }
 
     let bytes = content[..content.len().min(most as usize)].to_vec();
     Ok(Answer::Content(Prefix { url: url.into(), bytes, length }))
+}
+
+/// Returns the value of a header in the head of an HTTP response.
+fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
+    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
+    headers.find(|(it, _)| it.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
 }
 
 /// Examines the first bytes of the image at `url`.
@@ -261,7 +284,7 @@ pub(super) async fn fetch(
     let child = curl
         .set("retry", "5")
         .set("output", &file.to_string_lossy())
-        .set("write-out", "%{remote_ip} %{remote_port}")
+        .set("write-out", "%{http_code} %{remote_ip} %{remote_port}")
         .spawn(Stdio::piped())
         .await;
     let mut child = child.map_err(|e| e.to_string())?;
@@ -271,12 +294,7 @@ pub(super) async fn fetch(
     let total_bytes = length.unwrap_or(0);
     loop {
         tokio::select! {
-            ended = child.wait() => {
-                if ended.map_err(|e| e.to_string())?.success() {
-                    break;
-                }
-                return Err(format!("{url}: {}", last_stderr_line(&mut child).await));
-            }
+            _ = child.wait() => break,
             () = tokio::time::sleep(PROGRESS_INTERVAL) => {
                 let done_bytes = tokio::fs::metadata(file).await.map_or(0, |m| m.len());
                 // Other downloads share the folder, and a server need not announce the length.
@@ -286,10 +304,18 @@ pub(super) async fn fetch(
         }
     }
 
+    let ended = child.wait_with_output().await.map_err(|e| e.to_string())?;
+    if let Some(why) = failure(&ended) {
+        return Err(format!("{url}: {}", quote_server(&why, &url_secrets(&target))));
+    }
+    let printed = String::from_utf8_lossy(&ended.stdout);
+    let (status, server) = printed.split_once(' ').unwrap_or_default();
+    if !WHOLE_FILE.contains(&status) {
+        return Err(format!("{url}: the server answered {status}"));
+    }
+
     // Check the server that curl has really used, which it has printed. It may have bypassed the proxy for a name that the
     // daemon could not resolve.
-    let server = child.wait_with_output().await.map_err(|e| e.to_string())?.stdout;
-    let server = String::from_utf8_lossy(&server);
     let (address, port) = server.split_once(' ').unwrap_or_default();
     let is_remote = address.parse().is_ok_and(|address| !is_local(address));
     if may_be_local || is_remote || is_proxy_port(port) {
@@ -377,6 +403,38 @@ mod tests {
         assert_eq!(detect_format(&[0; 600], None), None, "nobody knows how large it is");
         assert_eq!(detect_format(b"<html>not found</html>", Some(22)), None);
         assert_eq!(detect_format(b"\xfd7zXZ\0\0", Some(4096)), None);
+    }
+
+    /// Each row has the server's answers to the probe and to the download.
+    #[tokio::test]
+    async fn only_a_whole_file_is_a_download_and_a_refusal_has_its_reason() {
+        use std::io::{BufRead, BufReader, Write};
+        const FILE: &str = "200 OK\r\n\r\nfile";
+
+        for (answers, expected) in [
+            ([FILE, FILE], "file"),
+            ([FILE, "302 Found\r\n\r\nLog in"], "the server answered 302"),
+            ([FILE, "206 Partial Content\r\n\r\nfi"], "the server answered 206"),
+            (["300 Multiple Choices\r\n\r\nChoose", FILE], "the server answered 300 Choose;"),
+            (["403 No\r\n\r\n<Error>Expired: s1gn4tur3</Error>", FILE], "answered 403 Expired: (hidden);"),
+            (["200 OK\r\nContent-Length: 9\r\n\r\nfi", FILE], "(18) "),
+            (["200 OK\r\n\r\n", FILE], "the file is empty"),
+        ] {
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let url = format!("http://{}/disk.raw?signature=s1gn4tur3", listener.local_addr().unwrap());
+            std::thread::spawn(move || {
+                for (answer, mut stream) in answers.into_iter().zip(listener.incoming().flatten()) {
+                    BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+                    write!(stream, "HTTP/1.0 {answer}").unwrap();
+                }
+            });
+
+            let file = tempfile::NamedTempFile::new().unwrap();
+            match fetch(&url, true, file.path(), |_| {}).await {
+                Ok(()) => assert_eq!(std::fs::read_to_string(file.path()).unwrap(), expected),
+                Err(error) => assert!(answers != [FILE, FILE] && error.contains(expected), "{error}"),
+            }
+        }
     }
 
     #[tokio::test]
