@@ -225,10 +225,12 @@ fn an_alarm_target_is_never_replaced_and_a_change_names_the_removed_recipients()
         let (_, said) = fails(&cluster.dir(), &format!("alarm target {line}"));
         assert!(said.contains(reason), "{line}: {said}");
     }
-    assert!(cluster.ok("alarm target set ops --add-to c@x").contains(" to a@x, b@x, c@x.\nIts test notification FAILED"));
     assert!(
-        cluster.ok("alarm target set ops --to b@x").contains("Removed from the recipients: a@x, c@x.\n")
+        cluster
+            .ok("alarm target set ops --add-to c@x")
+            .contains(" to a@x, b@x, c@x.\nIts test notification FAILED")
     );
+    assert!(cluster.ok("alarm target set ops --to b@x").contains("Removed from the recipients: a@x, c@x.\n"));
     assert!(cluster.ok("alarm target show ops").contains(" b@x\n"));
 }
 

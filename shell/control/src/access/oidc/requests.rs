@@ -2,8 +2,9 @@
 
 use super::id_token::{Key, Parties, TokenFault, addressed_claims};
 use super::quoted;
-use crate::system::curl::{Curl, failure, without_secrets};
+use crate::system::curl::{Curl, failure, login_secrets, without_secrets};
 use holdfast_cluster::LoginProvider;
+use holdfast_types::text::quote_server;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -148,7 +149,10 @@ impl Metadata {
         }
         curl.set("data-raw", &encoded(&form));
 
-        let answer = send(provider, &self.token_endpoint, curl).await?;
+        let mut answer = send(provider, &self.token_endpoint, curl).await?;
+        answer.secrets = login_secrets(&format!("{}:{secret}", provider.client_id));
+        answer.secrets.extend([code.into(), verifier.into()]);
+
         match (answer.body["error"].as_str(), answer.status) {
             (Some("invalid_client" | "unauthorized_client"), _) | (_, 401) => {
                 Err(ProviderError::ClientRefused { redirect_url: quoted(redirect_url) })
@@ -167,7 +171,8 @@ impl Metadata {
         let Some(url) = &self.userinfo_endpoint else { return Ok(None) };
         let mut curl = Curl::default();
         curl.set("header", &format!("Authorization: Bearer {}", tokens.access_token));
-        let answer = send(provider, url, curl).await?;
+        let mut answer = send(provider, url, curl).await?;
+        answer.secrets.push(tokens.access_token.clone());
 
         match answer.status {
             401 | 403 => Err(ProviderError::UserinfoRefused),
@@ -190,12 +195,17 @@ struct Answer<'a> {
     /// Null if the body is not JSON.
     body: Value,
     text: String,
+    /// The parts of the request that an error must not repeat from `text`.
+    secrets: Vec<String>,
 }
 
 impl Answer<'_> {
     fn json<T: DeserializeOwned>(self) -> Result<T, ProviderError> {
         if self.status != 200 {
-            return Err(failed(self.url, &format!("the HTTP status is {}", self.status)));
+            // The body of another success may hold tokens.
+            let said =
+                if self.status >= 400 { quote_server(&self.text, &self.secrets) } else { String::new() };
+            return Err(failed(self.url, format!("the HTTP status is {} {said}", self.status).trim_end()));
         }
         // The parser's error could quote a token.
         let parsed =
@@ -235,5 +245,22 @@ async fn send<'a>(
     let (body, status) = bytes.split_at(bytes.len().saturating_sub(3));
     let status = String::from_utf8_lossy(status).parse().unwrap_or_default();
     let text = String::from_utf8_lossy(body).into_owned();
-    Ok(Answer { url, status, body: serde_json::from_slice(body).unwrap_or_default(), text })
+    let body = serde_json::from_slice(body).unwrap_or_default();
+    Ok(Answer { url, status, body, text, secrets: Vec::new() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_providers_failure_has_its_reason_without_a_token() {
+        for (status, end) in [(503, "503 No session for (hidden)"), (201, "201")] {
+            let text = "No session for t0ken".into();
+            let answer =
+                Answer { url: "https://id", status, body: Value::Null, text, secrets: vec!["t0ken".into()] };
+            let Err(ProviderError::Request { why, .. }) = answer.json::<Value>() else { panic!("it fails") };
+            assert_eq!(why, format!("the HTTP status is {end}"));
+        }
+    }
 }
