@@ -1,7 +1,7 @@
 //! The commands for backups.
 
 use crate::format::{Format, Handling};
-use crate::{BackupJob, BackupTarget, BackupWork, NewTask, Restored, StoredBackup, Subject};
+use crate::{BackupJob, BackupTarget, NewTask, Restored, StoredBackup, Subject};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use holdfast_types::{Growing, UnixSeconds};
@@ -134,16 +134,13 @@ pub enum BackupCommand {
 impl BackupCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
-            Self::AddTarget { target, .. } | Self::SetTarget { new: target, .. }
-                if target.chunk_bytes.is_some() =>
-            {
-                Handling::once(Format::V0_2)
+            Self::AddTarget { target, .. } | Self::SetTarget { new: target, .. } => {
+                let of_chunks = if target.chunk_bytes.is_some() { Format::V0_2 } else { Format::FIRST };
+                Handling::once(of_chunks.max(target.integrity.format()))
             }
             Self::Restore { new, .. } => Handling::once(new.format()),
             Self::SetPolicy { policy, .. } => Handling::once(policy.format()),
-            Self::Begin { job: BackupJob { work: BackupWork::Store { subject, .. }, .. }, .. } => {
-                Handling::once(subject.format())
-            }
+            Self::Begin { job, .. } => Handling::once(job.work.format()),
             Self::Prepare { subject, .. } | Self::Stored { subject, .. } => {
                 Handling::idempotent(subject.format())
             }
@@ -158,12 +155,9 @@ impl BackupCommand {
             | Self::Listed { .. }
             | Self::Release { .. }
             | Self::Expired { .. } => Handling::idempotent(Format::FIRST),
-            Self::AddTarget { .. }
-            | Self::RemoveTarget { .. }
-            | Self::RemovePolicy { .. }
-            | Self::Begin { .. }
-            | Self::AcceptLoss { .. }
-            | Self::SetTarget { .. } => Handling::once(Format::FIRST),
+            Self::RemoveTarget { .. } | Self::RemovePolicy { .. } | Self::AcceptLoss { .. } => {
+                Handling::once(Format::FIRST)
+            }
             Self::Passed { subject, .. } => Handling::idempotent(subject.format().max(Format::V0_2)),
             Self::Restoring(command) => command.handling(),
             Self::Site(command) => command.handling(),

@@ -35,6 +35,11 @@ pub struct Integrity {
 }
 
 impl Integrity {
+    /// Returns the first format that can store the record.
+    pub(super) fn format(&self) -> crate::Format {
+        self.passed.keys().map(|subject| subject.format()).max().unwrap_or_default()
+    }
+
     pub(super) fn withdraw_all(&mut self) {
         self.passed.clear();
     }

@@ -158,6 +158,19 @@ pub enum BackupWork {
 }
 
 impl BackupWork {
+    /// Returns the first format whose commands may begin the work.
+    pub(crate) fn format(&self) -> Format {
+        match self {
+            Self::Store { subject, .. } => subject.format(),
+            Self::Restore { state, .. } | Self::RestoreSite { state, .. } => {
+                state.in_place.map_or(Format::FIRST, Subject::format)
+            }
+            Self::Describe | Self::Verify { .. } | Self::Prune | Self::Check | Self::PruneNow => {
+                Format::FIRST
+            }
+        }
+    }
+
     pub(crate) fn prunes(&self) -> bool {
         matches!(self, Self::Prune | Self::PruneNow)
     }

@@ -61,6 +61,7 @@ impl TaskCommand {
                 Handling::once(Format::V0_2)
             }
             Self::Begin { work: TaskWork::CheckSegments(..), .. } => Handling::once(Format::V0_2),
+            Self::Begin { work: TaskWork::Backup(job), .. } => Handling::once(job.work.format()),
             Self::Begin { work, .. } => {
                 Handling::once(work.subject().map_or(Format::FIRST, |it| it.format()))
             }
