@@ -50,7 +50,10 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
 
     run("vm create tiny fw --memory 128M --network office --network dmz");
     run("vm disk add fw --size 8M --volume cache");
-    run("image add gold --from-vm fw");
+    run("vm create bare --disk 8M --memory 128M --network dmz");
+    run("vm disk add bare --size 8M");
+    run("image add gold --from-vm bare");
+    run("vm rm bare --now --yes");
     run("vm run tiny web --memory 128M --priority 200");
     run("vm create tiny retired --memory 128M");
     run("vm create tiny scratch --memory 128M");
@@ -65,7 +68,8 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
 
     run("volume snapshot-schedule set demo --every 300d --keep 2");
     run(
-        "backup policy add p --all --except scratch --except-volumes spool --exclude-disks cache --every 300d --keep 1",
+        "backup policy add p --all --except scratch --except-volumes spool --except-images tiny --exclude-disks cache \
+         --every 300d --keep 1",
     );
     wait_for_backups(&old);
 
@@ -93,7 +97,7 @@ fn assert_plan_names_all_that_is_missing(new: &Cluster) {
         "Pool default needs",
         "bridge absent0",
         "target ops",
-        "no backup of: scratch, spool",
+        "no backup of: scratch, spool, tiny",
         "empty ones: cache",
         "stays deleted",
     ];
@@ -112,7 +116,7 @@ fn switch(from: &mut Cluster, to: &mut Cluster) {
     to.wait_healthy();
 }
 
-/// `lose_site` builds the old cluster, with the VMs `fw`, `web` and some apps, the volume `demo`, and three images. The new
+/// `lose_site` builds the old cluster, with the VMs `fw`, `web` and some apps, the volume `demo`, and two images. The new
 /// cluster restores them all. It may change the repository only after it has adopted the backups, which locks the other
 /// cluster out.
 #[test]
@@ -144,7 +148,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     new.start_host(1);
     let state = || new.request(1, "GET", &format!("/v1/tasks/{}", task["id"])).unwrap_or_default();
     until("the restore ends by itself", LIMIT * (1 + vms as u32 / 10), || state()["ended_ms"].is_u64());
-    let objects = vms + 4;
+    let objects = vms + 3;
     assert_eq!((&state()["error"], &state()["result"]["restored"]), (&Value::Null, &json!(objects)));
     println!("figure: {vms} VMs were restored in {:.0?}, including a power cut", began.elapsed());
 
@@ -160,7 +164,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
 
     assert_eq!(new.vm("fw")["memory"], 160 << 20, "the setting is newer than the backup");
     assert_eq!(new.vm("fw")["cdroms"], json!(["rescue"]), "the image has returned first");
-    assert_eq!(new.json(1, &["image", "show", "gold"])["template"]["interfaces"][1]["network"], "user");
+    assert_eq!(new.json(1, &["image", "show", "gold"])["template"]["interfaces"][0]["network"], "user");
     assert_eq!(new.vm("fw")["tags"], json!(["edge"]));
     assert_eq!(new.vm("web")["start_order"]["after"], json!(["fw"]));
 
