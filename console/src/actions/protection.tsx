@@ -11,12 +11,12 @@ import type { BackupPassword, BackupStatus, BackupTarget, ChangedBackupTarget, C
 import { addPolicyFor } from "./policies.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 
-/** A volume or a VM, as a page has shown it. */
+/** A volume, a VM or an image, as a page has shown it. */
 export interface Named extends Identified {
   type: SubjectType;
 }
 
-export const noun = (type: SubjectType) => (type === "vm" ? "VM" : "volume");
+export const noun = (type: SubjectType) => (type === "vm" ? "VM" : type);
 export const pathOf = (of: Named) => objectPath(`${of.type}s`, of);
 export const pageOf = ({ type, name }: Named) => `/${type}s/${name}`;
 export const targetPath = (target: Identified) => objectPath("backup-targets", target);
@@ -139,18 +139,23 @@ const setCopies = (of: Named, current?: number) =>
     done: ({ volumes }: ChangedCopies) => (volumes.length ? `Changing the copies of ${volumes.join(", ")}` : "The number of copies is unchanged"),
   });
 
+/** Returns the actions for the backups of a volume, a VM or an image. */
+export const backupActions = <T extends Identified>(type: SubjectType, fits?: (it: T) => boolean): Action<T>[] => [
+  { label: "Back up now…", role: "operator", route: "POST /backup-targets/{target}/backups", vm: ({ name }) => nameOfVm({ type, name }), part: "backups", fits, run: ({ name, id }) => void backUp({ type, name, id }).catch(showError) },
+  {
+    label: "Restore from a backup…", menu: "Protect", role: "admin", route: "POST /backup-targets/{target}/backups/{backup}/restore", vm: ({ name }) => nameOfVm({ type, name }), fits,
+    run: ({ name, id }) => go(`${pageOf({ type, name, id })}?tab=backups`),
+  },
+  { label: "Add backup policy…", role: "admin", part: "backups", fits, run: ({ name }) => addPolicyFor({ [`${type}s`]: [name] }) },
+];
+
 /** Returns the actions that protect the data of a volume or a VM. */
 export const protections = <T extends Identified>(type: SubjectType, fits?: (it: T) => boolean): Action<T>[] => [
   { label: "Take snapshot…", role: "operator", route: "POST /vms/{vm}/snapshots", vm: ({ name }) => nameOfVm({ type, name }), part: "snapshots", fits, run: ({ name, id }) => takeSnapshot({ type, name, id }) },
   { label: "Schedule snapshots…", role: "admin", part: "snapshots", fits, run: ({ name, id }) => void scheduleSnapshots({ type, name, id }).catch(showError) },
   { label: "Clone…", role: "admin", fits, run: ({ name, id }) => clone({ type, name, id }) },
   { label: "Change copies…", menu: "Protect", role: "admin", fits, run: ({ name, id }) => setCopies({ type, name, id }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
-  { label: "Back up now…", role: "operator", route: "POST /backup-targets/{target}/backups", vm: ({ name }) => nameOfVm({ type, name }), part: "backups", fits, run: ({ name, id }) => void backUp({ type, name, id }).catch(showError) },
-  {
-    label: "Restore from a backup…", menu: "Protect", role: "admin", route: "POST /backup-targets/{target}/backups/{backup}/restore", vm: ({ name }) => nameOfVm({ type, name }), fits,
-    run: ({ name, id }) => go(`${pageOf({ type, name, id })}?tab=backups`),
-  },
-  { label: "Add backup policy…", role: "admin", part: "backups", fits, run: ({ name }) => addPolicyFor(type === "vm" ? { vms: [name] } : { volumes: [name] }) },
+  ...backupActions(type, fits),
 ];
 
 const failedHosts = (failed: NewBackupTarget["failed_hosts"]) =>
@@ -207,6 +212,8 @@ export const storePassword: Action<BackupTarget> = {
   run: (target) => void callApi<BackupPassword>("POST", `${targetPath(target)}/show-password`).then(({ password }) => showPassword(target, password), showError),
 };
 
+const forceField: Field = { name: "force", label: "Even on this host's own file system, or if other hosts cannot open the folder", kind: "check", isRare: true };
+
 /** Builds the action that adds a backup target. The names of `credentials` are the keys that the API expects. */
 const addTarget = (label: string, about: string, hint: string, credentials: Field[] = []): Action<void> & { type: string; scheme?: string; credentials: Field[] } => ({
   type: "backup-target", scheme: hint.split(":")[0], credentials, label, role: "admin",
@@ -219,10 +226,11 @@ const addTarget = (label: string, about: string, hint: string, credentials: Fiel
         { name: "password", label: "Password of the repository", kind: "secret", hint: "leave empty to create a repository with a random password" },
         { name: "create", label: "Create a repository with this password", kind: "check", hint: "otherwise the repository must exist" },
         ...targetOptions(), { name: "chunk_bytes", label: "Chunk size", kind: "size", isRare: true, hint: "64K to 4M for a new repository", fallback: DEFAULTS.chunk_size },
+        ...(hint.includes(":") ? [] : [forceField]),
       ],
       verb: "Add",
-      request: ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, ...credentials }) =>
-        ["POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, credentials }],
+      request: ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, force, ...credentials }) =>
+        ["POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, force, credentials }],
       done: (added: NewBackupTarget, { password }) => {
         if (!added.password_unconfirmed) return unlessHostsFailed(`Backup target ${added.name} is added. Its repository was found, with ${count(added.backups, "backup")}`, added.failed_hosts);
         showPassword(added, added.password ?? String(password), failedHosts(added.failed_hosts));

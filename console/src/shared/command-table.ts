@@ -22,7 +22,7 @@ const CLOUD_INIT = `--user=cloud_init.user --ssh-key=cloud_init.ssh_keys:file --
 const schedule = (at: string, none = "") => `--every=${at}every_seconds:time --at=${at}offset_seconds:clock --zone=${at}zone${none && "?UTC"}
   ${["keep", "keep_daily", "keep_weekly", "keep_monthly", "keep_yearly"].map((rule) => `--${rule.replace("_", "-")}=${at}${rule}${none}`).join(" ")}`;
 const REHEARSAL = "--rehearse-wait=rehearse.wait_seconds:time --rehearse=rehearse.every_seconds:time";
-const POLICY_CHANGE = `name=* --target --volumes:exact --exclude-disks:exact ${schedule("schedule.", "?0")} ${REHEARSAL}?off`;
+const POLICY_CHANGE = `name=* --target --volumes:exact --images:exact --exclude-disks:exact ${schedule("schedule.", "?0")} ${REHEARSAL}?off`;
 
 const CREDENTIALS = `--password-file=password:file --access-key=credentials.access-key --secret-key-file=credentials.secret-key:file --region=credentials.region
   --rest-user=credentials.rest-user --rest-password-file=credentials.rest-password:file --ssh-key=credentials.key-file --known-hosts=credentials.known-hosts-file`;
@@ -84,7 +84,7 @@ export const COMMANDS: Record<string, string | string[]> = {
 
   "POST /images": "image add <name> [source] --upload --from-vm --kind --checksum --pool",
   "PATCH /images/*": "image set $1 --kind",
-  "DELETE /images/*": "image rm $1",
+  "DELETE /images/*": "image rm $1 --now",
   "POST /networks": ["bridge", "uplink"].map((link) => `network add <name> !--${link} <${link}> --vlan --trunk`),
   "PATCH /user-network": ["network set user --ranges/--no-ranges", "network set user --narrow --narrow-all"],
   "PATCH /networks/*": ["network set $1 --bridge --uplink --vlan/--untagged --force", "network set $1 vlan=0 --bridge --uplink --trunk --force"],
@@ -97,7 +97,7 @@ export const COMMANDS: Record<string, string | string[]> = {
   "PATCH /rules/*": "rule set $1 --add-vms --remove-vms --add-tags --remove-tags --hosts:exact --domains:exact --strict/--no-strict",
   "DELETE /rules/*": "rule rm $1",
 
-  "POST /backup-targets": `backup target add <location> --name --create --append-only --chunk-size=chunk_bytes:size ${LIMITS} ${CREDENTIALS}`,
+  "POST /backup-targets": `backup target add <location> --name --create --force --append-only --chunk-size=chunk_bytes:size ${LIMITS} ${CREDENTIALS}`,
   "PATCH /backup-targets/*": `backup target set $1 --location --append-only:exact ${LIMITS} ${CREDENTIALS}`,
   "DELETE /backup-targets/*": "backup target rm $1",
   "POST /backup-targets/*/confirm-password": "backup target password $1 !--stored",
@@ -106,10 +106,11 @@ export const COMMANDS: Record<string, string | string[]> = {
   "POST /backup-targets/*/backups/*/restore": "backup restore $2 !--target $1 --as=name --in-place --disk --copies --pool --network --new-identity --accept-loss --force",
   "DELETE /backup-targets/*/backups/*": "backup rm $2 !--target $1",
   "POST /backups/*/rehearsals/*": "backup rehearse $1 !--target $2",
-  "POST /backup-policies": `backup policy add <name> --target --all --except --vms --tags --volumes --exclude-disks ${schedule("schedule.")} ${REHEARSAL}`,
+  "POST /backup-policies": `backup policy add <name> --target --all --except --except-volumes --except-images --vms --tags --volumes --images
+    --exclude-disks ${schedule("schedule.")} ${REHEARSAL}`,
   "PUT /backup-policies/*": [
-    `backup policy set $1 all=true vms= tags= !--all --except:exact ${POLICY_CHANGE}`,
-    `backup policy set $1 all=false except= --vms:exact --tags:exact ${POLICY_CHANGE}`,
+    `backup policy set $1 all=true vms= tags= !--all --except:exact --except-volumes:exact --except-images:exact ${POLICY_CHANGE}`,
+    `backup policy set $1 all=false except= except_volumes= except_images= --vms:exact --tags:exact ${POLICY_CHANGE}`,
   ],
   "DELETE /backup-policies/*": "backup policy rm $1",
 
