@@ -110,7 +110,7 @@ fn warn_of_doubt(session: &Session<'_>, kind: &Kind, prior: &Value, obstacle: &s
 pub async fn of_deletion(session: &Session<'_>, kind: &Kind, prior: &Value) -> bool {
     let force = match kind.special {
         Special::Vm => "?force=true",
-        Special::Volume | Special::Policy | Special::Target => "",
+        Special::Volume | Special::Image | Special::Policy | Special::Target => "",
         _ => return true,
     };
     session.warn_of_losses(Method::DELETE, &(path_of(kind, prior) + force), Value::Null).await.is_ok()

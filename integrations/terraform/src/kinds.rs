@@ -132,7 +132,7 @@ pub const VOLUME: Kind = Kind {
 #[rustfmt::skip]
 pub const IMAGE: Kind = Kind {
     name: "image", path: "/v1/images", special: Special::Image,
-    deletion: Some("The recycle bin does not keep images. VMs that were made from it keep their disks."),
+    deletion: Some("It goes to the recycle bin. VMs that were made from it keep their disks."),
     fields: &[
         ID, CLUSTER, NAME,
         field("source", Text, Kept, "A URL, or a file in an allowed folder of every host. `debian-13` and some other names need none.").replaces(),
@@ -182,6 +182,7 @@ pub const TARGET: Kind = Kind {
         field("password", Text, Required, "The repository's password. Nothing can be restored without it. A new one must already open the repository.").secret(),
         field("credentials", Map, Default("{}"), "`access-key`, `secret-key` and `region`; `key-file` and `known-hosts-file`; or `rest-user` and `rest-password`.").secret(),
         field("create", Bool, FALSE, "True to create a repository if the location has none.").local(),
+        field("force", Bool, Null, "True to create it even on a host's own file system, or in a folder that other hosts cannot open.").local(),
         field("chunk_bytes", Size, Null, "The unit of deduplication, if a repository is created.").local(),
         field("append_only", Bool, FALSE, "True if the cluster must delete nothing there."),
         field("bytes_per_second", Size, Default(r#""0""#), "The bandwidth of each job except a restore, or 0 for no limit."),
@@ -199,9 +200,12 @@ pub const POLICY: Kind = Kind {
         field("target", Text, Required, "The backup target's name."),
         field("tags", Set, EMPTY, "The policy covers each VM that has one of these tags."),
         field("vms", Set, EMPTY, "The names of further VMs."),
-        field("all", Bool, FALSE, "True to cover all VMs."),
+        field("all", Bool, FALSE, "True to cover all VMs, standalone volumes, images and templates."),
         field("except", Set, EMPTY, "The VMs that `all` leaves out."),
+        field("except_volumes", Set, Null, "The volumes that `all` leaves out."),
+        field("except_images", Set, Null, "The images and templates that `all` leaves out."),
         field("volumes", Set, EMPTY, "The volumes to cover."),
+        field("images", Set, Null, "The images and templates to cover."),
         field("exclude_disks", Set, EMPTY, "The volumes that backups of VMs leave out."),
         field("schedule", Block(Once, SCHEDULE), Required, "The interval and the retention."),
         field("rehearse", Block(Optional, REHEARSAL), Null, "Rehearsals, which boot each VM from its last backup."),

@@ -314,7 +314,7 @@ pub async fn resize(session: &Session<'_>, volume_path: &str, size: &Value) -> R
         .map(drop)
 }
 
-/// Deletes the object, if it still exists. A VM or a volume goes to the recycle bin.
+/// Deletes the object, if it still exists. A VM, a volume or an image goes to the recycle bin.
 pub async fn delete(session: &Session<'_>, kind: &Kind, prior: &Value) -> Result<()> {
     let Some(object) = fetch(session, kind, prior).await? else {
         return confirm_gone(session, kind, prior).await;
