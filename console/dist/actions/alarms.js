@@ -1,5 +1,5 @@
 import { jsx as _jsx } from "preact/jsx-runtime";
-import { openDialog } from "../shared/dialog.js";
+import { openDialog, warn } from "../shared/dialog.js";
 import { Text } from "../shared/parts.js";
 import { go } from "../shared/place.js";
 import { DEFAULTS } from "../shared/rules.js";
@@ -26,6 +26,12 @@ export const alarmActions = [
     },
     { label: "Diagnose", role: "admin", run: (alarm) => go(`/diagnosis?at=${alarm.since_ms}`), fits: (alarm) => alarm.since_ms != null },
 ];
+/** Returns the notification for a saved target. If its test has failed, shows a warning instead, which stays on the page. */
+export function savedTarget({ test }, saved) {
+    if (test?.reason)
+        return warn([`${saved}.`, `Its test notification failed: ${test.reason}`]);
+    return test ? `${saved}. It accepted a test notification.` : saved;
+}
 /** Builds the action that adds an alarm target of the given kind. */
 const target = (kind, label, fields) => ({
     type: "target", label, role: "admin",
@@ -37,6 +43,7 @@ const target = (kind, label, fields) => ({
         ],
         verb: "Add",
         request: ({ name, min_severity, ...via }) => ["POST", "/alarm-targets", { name, via: { [kind]: via }, min_severity }],
+        done: (added) => savedTarget(added, `Target ${added.name} is added`),
     }),
 });
 export const alarmCreations = [

@@ -22,11 +22,20 @@ export const taskActions = [
 ];
 export const clusterCreations = [
     {
-        type: "token", label: "Require CHAP for iSCSI…", role: "admin",
+        type: "token", label: "Set a CHAP account for iSCSI…", role: "admin",
         run: () => openDialog({
-            title: "Require CHAP for iSCSI", about: "Existing sessions stay connected.",
+            title: "Set a CHAP account for iSCSI",
+            about: "This adds the account, or replaces its secret. Existing sessions stay connected. Open a volume to the account on that volume's tab Clients.",
             fields: [{ name: "user", label: "User name", required: true }, { name: "secret", label: "Secret", kind: "secret", required: true, hint: "12 to 255 characters" }],
-            verb: "Save", request: (values) => ["PUT", "/chap", values],
+            verb: "Save", request: (values) => ["PUT", "/chap", values], done: (_, { user }) => `The secret of ${user} is set.`,
+        }),
+    },
+    {
+        type: "token", label: "Remove a CHAP account…", role: "admin", isDangerous: true,
+        run: () => openDialog({
+            title: "Remove a CHAP account", about: "The account leaves the clients of all volumes.",
+            fields: [{ name: "user", label: "User name", required: true }],
+            verb: "Remove", request: ({ user }) => ["DELETE", `/chap?user=${encodeURIComponent(String(user))}`], done: (_, { user }) => `${user} is removed.`,
         }),
     },
     {

@@ -1,8 +1,8 @@
 import { objectPath } from "../shared/api.js";
 import { openDialog } from "../shared/dialog.js";
 import { cluster, hostName } from "../shared/store.js";
-import { freedNote } from "./protection.js";
-import { leavePage, poolField } from "./shared.js";
+import { backupActions } from "./protection.js";
+import { PERMANENTLY, binNotice, deletedNote, leavePage, poolField } from "./shared.js";
 import { beginUpload } from "./upload.js";
 const KINDS = [["iso", "ISO, for a CD-ROM drive"], ["disk", "disk"]];
 const commonFields = () => [
@@ -28,12 +28,13 @@ export const imageActions = [
             verb: "Change", request: (values) => ["PATCH", objectPath("images", image), values, image],
         }),
     },
+    ...backupActions("image", (image) => !image.task),
     {
         label: "Delete…", role: "admin", isDangerous: true,
         run: (image) => openDialog({
-            title: `Delete the image ${image.name}?`, verb: "Delete",
-            request: () => ["DELETE", objectPath("images", image)],
-            done: (deleted) => (leavePage(`/images/${image.name}`, "/images"), freedNote(`Image ${image.name} is deleted`, deleted)),
+            title: `Delete the image ${image.name}?`, about: binNotice("image"), fields: [PERMANENTLY], verb: "Delete",
+            request: ({ now }) => ["DELETE", `${objectPath("images", image)}?now=${now}`],
+            done: (deleted) => (leavePage(`/images/${image.name}`, "/images"), deletedNote(image.name, deleted)),
         }),
     },
 ];

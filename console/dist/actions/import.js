@@ -7,6 +7,7 @@ import { exactBytes } from "../shared/format.js";
 import { tagsField } from "../shared/names.js";
 import { go } from "../shared/place.js";
 import { cluster, hostName } from "../shared/store.js";
+import { readText } from "../shared/text-file.js";
 import { copies, poolField, withNumbers } from "./shared.js";
 import { beginOvaUpload } from "./upload.js";
 import { busField, modelField } from "./vm-settings.js";
@@ -50,7 +51,7 @@ export async function openLogin(request) {
             { name: "ssh_key", label: "Private SSH key, instead of the password", kind: "file", isRare: true },
         ],
         verb: "Search",
-        act: async ({ password, ssh_key }) => checkImport({ ...request, fingerprint, password: password, ssh_key: (await ssh_key.text()) || undefined }),
+        act: async ({ password, ssh_key }) => checkImport({ ...request, fingerprint, password: password, ssh_key: (await readText(ssh_key, "ssh_key")) || undefined }),
     });
 }
 function fields(old) {
@@ -66,6 +67,7 @@ function fields(old) {
         { ...busField(old.disk_bus ?? ""), name: "disk_bus", fallback: "that of each original", hint: "" },
         { ...modelField(old.interface_model ?? ""), name: "interface_model", fallback: "that of each original", hint: "" },
         { name: "new_identity", label: "New UUID and MAC addresses, for a second copy", kind: "check", value: old.new_identity },
+        { name: "accept_unclean", label: "Even if VMware has recorded no power-off", kind: "check", hint: "The copy of a running VM is damaged.", value: old.accept_unclean },
         { name: "overcommit", label: "Even if not all VMs could restart after a host failure", kind: "check", value: old.overcommit },
     ];
     const hint = _jsxs(_Fragment, { children: ["An ESXi host, like ", _jsx("code", { children: "esxi://root@esx1/datastore1" }), ". Or an OVA, OVF, VMX or libvirt XML file, or a folder, on ", hostName(cluster.value?.answered_by), ", below paths.allowed of its holdfast.toml."] });

@@ -23,6 +23,27 @@ export const networkActions = [
         }),
     },
 ];
+export const userNetworkActions = [
+    {
+        label: "Edit the ranges…", role: "admin",
+        run: ({ ranges }) => openDialog({
+            title: "Private ranges of the network user", about: "All guests on this network reach these ranges. The subnets of the hosts stay closed.",
+            fields: [{ name: "ranges", label: "Ranges", kind: "lines", hint: "One on each line, like 10.20.0.0/16 or 10.30.0.7", value: ranges.join("\n") }],
+            verb: "Save", request: (values) => ["PATCH", "/user-network", { ranges: values.ranges ?? [] }],
+        }),
+    },
+    {
+        label: "End the wide reach…", role: "admin", fits: ({ wide_vms }) => wide_vms.length > 0,
+        run: ({ wide_vms }) => openDialog({
+            title: "End the wide reach", about: "These VMs then reach only the listed private ranges, and only DNS at the name servers. They cannot get the wide reach back.",
+            fields: [
+                { name: "narrow_all", label: "All VMs, also those in the recycle bin", kind: "check" },
+                { name: "narrow", label: "VMs", kind: "names", options: wide_vms, required: true, when: (values) => !values.narrow_all },
+            ],
+            verb: "Apply", request: ({ narrow, narrow_all }) => ["PATCH", "/user-network", narrow_all ? { narrow_all } : { narrow }],
+        }),
+    },
+];
 export const networkCreations = [
     {
         type: "network", label: "New network…", role: "admin",

@@ -8,7 +8,7 @@ import { DEFAULTS } from "../shared/rules.js";
 import { may, one } from "../shared/store.js";
 import { addPolicyFor } from "./policies.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
-export const noun = (type) => (type === "vm" ? "VM" : "volume");
+export const noun = (type) => (type === "vm" ? "VM" : type);
 export const pathOf = (of) => objectPath(`${of.type}s`, of);
 export const pageOf = ({ type, name }) => `/${type}s/${name}`;
 export const targetPath = (target) => objectPath("backup-targets", target);
@@ -39,7 +39,10 @@ const clone = (of, snapshot, missing = []) => openDialog({
     ],
     verb: "Clone",
     request: ({ name, copies, partial }) => ["POST", `${pathOf(of)}/clone`, { name, snapshot, partial, copies: copies ? Number(copies) : undefined }],
-    done: (_, { name }) => go(pageOf({ type: of.type, name: String(name) })),
+    done: ({ warnings }, { name }) => {
+        go(pageOf({ type: of.type, name: String(name) }));
+        warn(warnings);
+    },
 });
 function rollBack(of, snapshot) {
     const isRunning = of.type === "vm" && !!one("vm", of.name)?.host;
@@ -108,18 +111,22 @@ const setCopies = (of, current) => openDialog({
     request: ({ copies, lower }) => ["PUT", `${pathOf(of)}/copies`, { copies: Number(copies), lower }],
     done: ({ volumes }) => (volumes.length ? `Changing the copies of ${volumes.join(", ")}` : "The number of copies is unchanged"),
 });
+/** Returns the actions for the backups of a volume, a VM or an image. */
+export const backupActions = (type, fits) => [
+    { label: "Back up now…", role: "operator", route: "POST /backup-targets/{target}/backups", vm: ({ name }) => nameOfVm({ type, name }), part: "backups", fits, run: ({ name, id }) => void backUp({ type, name, id }).catch(showError) },
+    {
+        label: "Restore from a backup…", menu: "Protect", role: "admin", route: "POST /backup-targets/{target}/backups/{backup}/restore", vm: ({ name }) => nameOfVm({ type, name }), fits,
+        run: ({ name, id }) => go(`${pageOf({ type, name, id })}?tab=backups`),
+    },
+    { label: "Add backup policy…", role: "admin", part: "backups", fits, run: ({ name }) => addPolicyFor({ [`${type}s`]: [name] }) },
+];
 /** Returns the actions that protect the data of a volume or a VM. */
 export const protections = (type, fits) => [
     { label: "Take snapshot…", role: "operator", route: "POST /vms/{vm}/snapshots", vm: ({ name }) => nameOfVm({ type, name }), part: "snapshots", fits, run: ({ name, id }) => takeSnapshot({ type, name, id }) },
     { label: "Schedule snapshots…", role: "admin", part: "snapshots", fits, run: ({ name, id }) => void scheduleSnapshots({ type, name, id }).catch(showError) },
     { label: "Clone…", role: "admin", fits, run: ({ name, id }) => clone({ type, name, id }) },
     { label: "Change copies…", menu: "Protect", role: "admin", fits, run: ({ name, id }) => setCopies({ type, name, id }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
-    { label: "Back up now…", role: "operator", route: "POST /backup-targets/{target}/backups", vm: ({ name }) => nameOfVm({ type, name }), part: "backups", fits, run: ({ name, id }) => void backUp({ type, name, id }).catch(showError) },
-    {
-        label: "Restore from a backup…", menu: "Protect", role: "admin", route: "POST /backup-targets/{target}/backups/{backup}/restore", vm: ({ name }) => nameOfVm({ type, name }), fits,
-        run: ({ name, id }) => go(`${pageOf({ type, name, id })}?tab=backups`),
-    },
-    { label: "Add backup policy…", role: "admin", part: "backups", fits, run: ({ name }) => addPolicyFor(type === "vm" ? { vms: [name] } : { volumes: [name] }) },
+    ...backupActions(type, fits),
 ];
 const failedHosts = (failed) => Object.entries(failed).map(([host, reason]) => `Host ${host} could not open the target: ${reason}. `).join("");
 /** Returns the notification `done`, or shows the hosts that could not open a target. */
@@ -160,6 +167,7 @@ export const storePassword = {
     label: "Store password…", role: "admin", fits: ({ password_unconfirmed }) => Boolean(password_unconfirmed),
     run: (target) => void callApi("POST", `${targetPath(target)}/show-password`).then(({ password }) => showPassword(target, password), showError),
 };
+const forceField = { name: "force", label: "Even on this host's own file system, or if other hosts cannot open the folder", kind: "check", isRare: true };
 /** Builds the action that adds a backup target. The names of `credentials` are the keys that the API expects. */
 const addTarget = (label, about, hint, credentials = []) => ({
     type: "backup-target", scheme: hint.split(":")[0], credentials, label, role: "admin",
@@ -171,9 +179,10 @@ const addTarget = (label, about, hint, credentials = []) => ({
             { name: "password", label: "Password of the repository", kind: "secret", hint: "leave empty to create a repository with a random password" },
             { name: "create", label: "Create a repository with this password", kind: "check", hint: "otherwise the repository must exist" },
             ...targetOptions(), { name: "chunk_bytes", label: "Chunk size", kind: "size", isRare: true, hint: "64K to 4M for a new repository", fallback: DEFAULTS.chunk_size },
+            ...(hint.includes(":") ? [] : [forceField]),
         ],
         verb: "Add",
-        request: ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, ...credentials }) => ["POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, credentials }],
+        request: ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, force, ...credentials }) => ["POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, force, credentials }],
         done: (added, { password }) => {
             if (!added.password_unconfirmed)
                 return unlessHostsFailed(`Backup target ${added.name} is added. Its repository was found, with ${count(added.backups, "backup")}`, added.failed_hosts);

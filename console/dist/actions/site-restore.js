@@ -37,7 +37,7 @@ export const siteActions = [
     {
         label: "Restore the whole site…", role: "admin",
         run: (target) => openDialog({
-            title: `Restore a site from ${target.name}`, about: "Networks, pools, VMs and volumes return by priority. Anything that is here already stays as it is.",
+            title: `Restore a site from ${target.name}`, about: "Networks, pools, VMs, volumes and images return by priority. Anything that is here already stays as it is.",
             fields: [
                 { name: "start", label: "Start the VMs that ran; the old site is off", kind: "check" },
                 ...[

@@ -21,6 +21,19 @@ export const volumeActions = [
     { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `Checking all copies of ${volume.name}`] },
     ...protections("volume"),
     {
+        label: "Change clients…", role: "admin", part: "clients",
+        run: (volume) => openDialog({
+            title: `Clients of ${volume.name}`,
+            about: "Each client can read and write the volume, and read its snapshots. The sessions of a removed client end at once.",
+            fields: [{
+                    name: "clients", label: "Clients", kind: "lines", value: volume.clients?.join("\n"),
+                    hint: "one in each line: chap:USER, nbd:ADDRESS or local:ACCOUNT",
+                }],
+            verb: "Save", request: (values) => ["PATCH", `${volumePath(volume)}/clients`, values, volume],
+            done: () => `The clients of ${volume.name} are saved.`,
+        }),
+    },
+    {
         label: "Flatten…", role: "admin", fits: (volume) => !!volume.origin,
         run: (volume) => openDialog({
             title: `Flatten ${volume.name}?`,

@@ -24,7 +24,7 @@ export function Backups() {
 }
 function Policies() {
     const policies = useList("/backup-policies");
-    return (_jsx(Table, { title: "Backup policies", rows: policies.is ?? [], id: (policy) => policy.name, sort: "policy", tools: _jsx(Creations, { of: "backup-policy" }), texts: true, empty: policies.is ? "No policies yet. A policy backs up many VMs and volumes regularly." : _jsx(Text, { of: policies.wrong?.message ?? "Loading…" }), act: (policy) => _jsx(ActionButtons, { of: policyActions, it: policy, name: policy.name }), columns: [
+    return (_jsx(Table, { title: "Backup policies", rows: policies.is ?? [], id: (policy) => policy.name, sort: "policy", tools: _jsx(Creations, { of: "backup-policy" }), texts: true, empty: policies.is ? "No policies yet. A policy backs up many VMs, volumes and images regularly." : _jsx(Text, { of: policies.wrong?.message ?? "Loading…" }), act: (policy) => _jsx(ActionButtons, { of: policyActions, it: policy, name: policy.name }), columns: [
             { title: "Policy", by: (policy) => policy.name },
             { title: "Covers", by: coverage },
             { title: "Target", by: (policy) => policy.target, wide: true },

@@ -1,5 +1,5 @@
 import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
-// The bin: deleted volumes and VMs that can be restored, and deleted data that clones keep in use.
+// The bin: deleted volumes, VMs and images that can be restored, and deleted data that clones keep in use.
 import { freedNote, holderText, noun, pathOf } from "../actions/protection.js";
 import { ActionButtons } from "../shared/action.js";
 import { useAnswer, useList } from "../shared/answer.js";
@@ -16,7 +16,7 @@ const entryActions = [
         label: "Restore…", role: "admin", route: "POST /bin/{entry}/restore", fits,
         run: ({ id, type, name }) => openDialog({
             title: `Restore ${name}`,
-            about: `The ${noun(type)} returns with its snapshots, but without its snapshot schedule.${type === "vm" ? " It is stopped." : ""}`,
+            about: `The ${noun(type)} returns with its snapshots and their schedule.${type === "vm" ? " It is stopped." : ""}`,
             fields: !may("admin") ? [] : [
                 { name: "name", label: "Name", value: name, required: true },
                 ...(type === "vm" ? [{ name: "new_identity", label: "New MAC addresses and UUID", kind: "check" }] : []),
@@ -57,7 +57,7 @@ function HeldSpace({ entries }) {
 }
 export function Bin() {
     // Also reload each minute: the watch stream does not report that an entry has expired.
-    const entries = useList("/bin", [all("volume").length, all("vm").length, minute.value]);
+    const entries = useList("/bin", [all("volume").length, all("vm").length, all("image").length, minute.value]);
     return (_jsxs(_Fragment, { children: [_jsx(Table, { title: "Bin", rows: entries.is ?? [], id: (entry) => entry.id, sort: "-deleted", empty: entries.is ? "The bin is empty." : _jsx(Text, { of: entries.wrong?.message ?? "Loading…" }), act: (entry) => _jsx(ActionButtons, { of: entryActions, it: entry, name: entry.name }), columns: [
                     { title: "Name", by: (entry) => entry.name },
                     { title: "Type", by: (entry) => noun(entry.type), pick: true },
@@ -65,5 +65,5 @@ export function Bin() {
                     { title: "Deleted", by: (entry) => entry.deleted_ms, show: (entry) => _jsx(Age, { at: entry.deleted_ms }), right: true },
                     { title: "Expires", by: (entry) => entry.expires_ms, show: (entry) => time(entry.expires_ms), right: true, wide: true },
                     { title: "Held by", by: (entry) => holdersText(entry.held_by), wide: true },
-                ] }), _jsx("p", { class: "empty", children: "Deleted volumes and VMs stay here for 7 days." }), may("viewer") && _jsx(HeldSpace, { entries: entries.is?.length })] }));
+                ] }), _jsx("p", { class: "empty", children: "Deleted volumes, VMs and images stay here for 7 days." }), may("viewer") && _jsx(HeldSpace, { entries: entries.is?.length })] }));
 }

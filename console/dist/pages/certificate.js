@@ -5,9 +5,7 @@ import { callApi } from "../shared/api.js";
 import { openDialog } from "../shared/dialog.js";
 import { Facts, Section } from "../shared/parts.js";
 import { may } from "../shared/store.js";
-/** More than a host accepts, so the host explains the limit, and the browser never reads a huge file. */
-const MAX_READ_BYTES = 64 << 10;
-const read = (file) => file.slice(0, MAX_READ_BYTES).text();
+import { readText } from "../shared/text-file.js";
 const install = (current) => openDialog({
     title: "Install certificate", about: "All hosts use it for new connections, without a restart.", verb: "Install",
     fields: [
@@ -17,7 +15,7 @@ const install = (current) => openDialog({
     ],
     equivalent: (values) => ["PUT", "/certificate", values],
     act: async ({ name, chain, key }) => {
-        await callApi("PUT", "/certificate", { name, chain: await read(chain), key: await read(key) });
+        await callApi("PUT", "/certificate", { name, chain: await readText(chain, "chain"), key: await readText(key, "key") });
         return `The certificate for ${name} is installed`;
     },
 });

@@ -1,13 +1,14 @@
 import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The list of images, and the page of an image with the VMs that use it.
 import { settingFacts } from "../actions/vm-settings.js";
-import { ActionMenu, Creations } from "../shared/action.js";
+import { ActionMenu, Buttons, Creations } from "../shared/action.js";
 import { bytes } from "../shared/format.js";
 import { limitsText } from "../shared/load.js";
 import { Age, NotFound, State } from "../shared/parts.js";
-import { all, one } from "../shared/store.js";
+import { all, may, one } from "../shared/store.js";
 import { Table } from "../shared/table.js";
 import { Card, ObjectPage } from "./object.js";
+import { BackupSummary } from "./snapshots.js";
 import { UsedBy } from "./vm-list.js";
 const kind = (image) => (image.template ? "template" : image.kind === "iso" ? "ISO" : "disk");
 const state = (image) => (image.task ? _jsx(State, { of: "creating" }) : _jsx(State, { of: "ready", tone: "ok" }));
@@ -33,5 +34,8 @@ export function ImagePage({ name }) {
     const image = one("image", name);
     if (!image)
         return _jsx(NotFound, { what: "image", name: name, list: "/images" });
-    return (_jsx(ObjectPage, { type: "image", it: image, name: name, state: state(image), tabs: { summary: _jsx(SummaryTab, { image: image }), hardware: image.template && _jsx(HardwareTab, { of: image.template }) } }));
+    return (_jsx(ObjectPage, { type: "image", it: image, name: name, state: state(image), tabs: {
+            summary: _jsx(SummaryTab, { image: image }), hardware: image.template && _jsx(HardwareTab, { of: image.template }),
+            backups: may("viewer") && _jsx(BackupSummary, { of: { type: "image", name, id: image.id }, tools: _jsx(Buttons, { of: "image", it: image, part: "backups" }) }),
+        } }));
 }

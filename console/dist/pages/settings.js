@@ -1,4 +1,5 @@
 import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
+import { savedTarget } from "../actions/alarms.js";
 import { Creations } from "../shared/action.js";
 import { useAnswer } from "../shared/answer.js";
 import { callApi, objectPath } from "../shared/api.js";
@@ -40,12 +41,12 @@ const editTarget = (target) => openDialog({
     request: (values) => ["PATCH", path(target), values, target],
     done: (saved) => {
         const removed = target.recipients?.filter((address) => !saved.recipients?.includes(address)).join(", ");
-        return `Target ${target.name} is saved${removed ? `, and no longer sends to ${removed}` : ""}`;
+        return savedTarget(saved, `Target ${target.name} is saved${removed ? `, and no longer sends to ${removed}` : ""}`);
     },
 });
 function Targets() {
     const targets = useAnswer("/alarm-targets").is?.items ?? [];
-    const test = (target) => void callApi("POST", `${path(target)}/test`).then(() => note(`Sent a test notification to ${target.name}`), showError);
+    const test = (target) => void callApi("POST", `${path(target)}/test`).then(() => note(`Target ${target.name} accepted a test notification`), showError);
     return (_jsx(Table, { title: "Notification targets", rows: targets, id: (target) => target.name, sort: "name", tools: _jsx(Creations, { of: "target" }), empty: "No targets yet, so no notifications are sent.", act: (target) => (_jsxs("span", { class: "buttons", children: [may("operator") && _jsx("button", { onClick: () => test(target), children: "Test" }), may("admin") && _jsx("button", { onClick: () => editTarget(target), children: "Edit\u2026" }), may("admin") && _jsx("button", { class: "risky", onClick: () => void callApi("DELETE", path(target)).catch(showError), children: "Delete" })] })), columns: [
             { title: "Name", by: (target) => target.name },
             { title: "Kind", by: (target) => target.kind },

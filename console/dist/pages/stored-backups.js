@@ -50,6 +50,7 @@ const backupActions = [
     { label: "Verify", role: "operator", order: (backup) => ["POST", `${targetPath(backup.listedIn)}/verify`, `Reading backup ${shortId(backup)} back`, { backup: backup.id }] },
     {
         label: "Restore in place…", role: "admin", route: "POST /backup-targets/{target}/backups/{backup}/restore", vm: nameOfVm, isDangerous: true,
+        fits: (backup) => backup.type !== "image",
         run: (backup) => openDialog({
             title: `Overwrite ${backup.name_reused ? "the VM that was once named " : ""}${backup.name}?`, about: `${describe(backup)} is restored. The disks must not be in use.`,
             fields: permittedFields("POST /backup-targets/{target}/backups/{backup}/restore", [...(backup.type === "vm" ? [diskField] : []), overwrittenField, lossField, forceField]),
@@ -93,13 +94,13 @@ function useStoredBackups(only) {
     const failures = got.flatMap((answer) => (typeof answer === "string" ? [answer] : []));
     return { is: targets && { backups, failures, hasTargets: names.length > 0 }, wrong, awaited: names.filter((name) => !answers.has(name)) };
 }
-/** Lists the backups of one VM or volume, or all of them. The list of all is a whole page. */
+/** Lists the backups of one VM, volume or image, or all of them. The list of all is a whole page. */
 export function StoredBackups({ of }) {
     const { is, wrong, awaited } = useStoredBackups(of);
     const empty = !is || awaited.length ? _jsx(Text, { of: wrong?.message ?? "Loading…" })
         : is.failures.length ? "No backups could be listed."
             : !may("viewer") || (of && is.hasTargets) ? "No backups yet."
-                : is.hasTargets ? "No backups yet. Start one on the page of a VM or a volume."
+                : is.hasTargets ? "No backups yet. Start one on the page of a VM, a volume or an image."
                     : _jsxs(_Fragment, { children: ["No backups yet. To store one, first ", _jsx("a", { href: "/backups?tab=targets", children: "add a target" }), "."] });
     return (_jsxs(_Fragment, { children: [is?.failures.map((failure) => _jsxs("p", { class: "wrong", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsx("span", { children: _jsx(Text, { of: failure }) })] }, failure)), awaited.length > 0 && _jsxs("p", { class: "dim", children: ["Waiting for ", awaited.join(", "), "\u2026"] }), _jsx(Table, { title: of ? undefined : "Backups", rows: is?.backups ?? [], id: (backup) => `${backup.target} ${backup.id}`, sort: "-created", empty: empty, act: (backup) => _jsx(ActionButtons, { of: backupActions, it: backup, name: `backup ${shortId(backup)} of ${backup.name}` }), columns: [
                     { title: "Name", by: (backup) => backup.name, show: ({ name, name_reused, warning }) => _jsxs(_Fragment, { children: [name, name_reused && _jsx("small", { class: "tag", children: "an earlier VM" }), warning && _jsx("div", { children: _jsx(State, { of: "critical", children: warning }) })] }) },

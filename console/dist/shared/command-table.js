@@ -20,7 +20,7 @@ const CLOUD_INIT = `--user=cloud_init.user --ssh-key=cloud_init.ssh_keys:file --
 const schedule = (at, none = "") => `--every=${at}every_seconds:time --at=${at}offset_seconds:clock --zone=${at}zone${none && "?UTC"}
   ${["keep", "keep_daily", "keep_weekly", "keep_monthly", "keep_yearly"].map((rule) => `--${rule.replace("_", "-")}=${at}${rule}${none}`).join(" ")}`;
 const REHEARSAL = "--rehearse-wait=rehearse.wait_seconds:time --rehearse=rehearse.every_seconds:time";
-const POLICY_CHANGE = `name=* --target --volumes:exact --exclude-disks:exact ${schedule("schedule.", "?0")} ${REHEARSAL}?off`;
+const POLICY_CHANGE = `name=* --target --volumes:exact --images:exact --exclude-disks:exact ${schedule("schedule.", "?0")} ${REHEARSAL}?off`;
 const CREDENTIALS = `--password-file=password:file --access-key=credentials.access-key --secret-key-file=credentials.secret-key:file --region=credentials.region
   --rest-user=credentials.rest-user --rest-password-file=credentials.rest-password:file --ssh-key=credentials.key-file --known-hosts=credentials.known-hosts-file`;
 const LIMITS = "--bandwidth=bytes_per_second:size --check-limit=check_bytes:size";
@@ -62,10 +62,11 @@ export const COMMANDS = {
     "PUT /vm-balance/request": "vm rebalance",
     "PATCH /vm-balance": "vm rebalance --automatic/--no-automatic",
     "POST /import-plans": `vm import <source> !--dry-run --only:each --tag=tags --warm --prepare --pool --copies --memory=settings.memory:size
-    --bus=disk_bus --model=interface_model --new-identity --overcommit`,
+    --bus=disk_bus --model=interface_model --new-identity --accept-unclean --overcommit`,
     ...shared("vm", "--restart --partial", "--partial"),
     "POST /volumes": "volume create <name> --size:size --copies --pool",
     "POST /volumes/*/resize": "volume resize $1 --size:size",
+    "PATCH /volumes/*/clients": "volume set $1 --clients:exact",
     "POST /volumes/*/flatten": "volume flatten $1",
     "POST /volumes/*/resolve": "volume resolve $1 --keep",
     "POST /volumes/*/salvage": "volume salvage $1",
@@ -76,8 +77,9 @@ export const COMMANDS = {
     "DELETE /bin/*": "bin rm $1",
     "POST /images": "image add <name> [source] --upload --from-vm --kind --checksum --pool",
     "PATCH /images/*": "image set $1 --kind",
-    "DELETE /images/*": "image rm $1",
+    "DELETE /images/*": "image rm $1 --now",
     "POST /networks": ["bridge", "uplink"].map((link) => `network add <name> !--${link} <${link}> --vlan --trunk`),
+    "PATCH /user-network": ["network set user --ranges/--no-ranges", "network set user --narrow --narrow-all"],
     "PATCH /networks/*": ["network set $1 --bridge --uplink --vlan/--untagged --force", "network set $1 vlan=0 --bridge --uplink --trunk --force"],
     "DELETE /networks/*": "network rm $1",
     "POST /rules": [
@@ -87,7 +89,7 @@ export const COMMANDS = {
     ],
     "PATCH /rules/*": "rule set $1 --add-vms --remove-vms --add-tags --remove-tags --hosts:exact --domains:exact --strict/--no-strict",
     "DELETE /rules/*": "rule rm $1",
-    "POST /backup-targets": `backup target add <location> --name --create --append-only --chunk-size=chunk_bytes:size ${LIMITS} ${CREDENTIALS}`,
+    "POST /backup-targets": `backup target add <location> --name --create --force --append-only --chunk-size=chunk_bytes:size ${LIMITS} ${CREDENTIALS}`,
     "PATCH /backup-targets/*": `backup target set $1 --location --append-only:exact ${LIMITS} ${CREDENTIALS}`,
     "DELETE /backup-targets/*": "backup target rm $1",
     "POST /backup-targets/*/confirm-password": "backup target password $1 !--stored",
@@ -96,10 +98,11 @@ export const COMMANDS = {
     "POST /backup-targets/*/backups/*/restore": "backup restore $2 !--target $1 --as=name --in-place --disk --copies --pool --network --new-identity --accept-loss --force",
     "DELETE /backup-targets/*/backups/*": "backup rm $2 !--target $1",
     "POST /backups/*/rehearsals/*": "backup rehearse $1 !--target $2",
-    "POST /backup-policies": `backup policy add <name> --target --all --except --vms --tags --volumes --exclude-disks ${schedule("schedule.")} ${REHEARSAL}`,
+    "POST /backup-policies": `backup policy add <name> --target --all --except --except-volumes --except-images --vms --tags --volumes --images
+    --exclude-disks ${schedule("schedule.")} ${REHEARSAL}`,
     "PUT /backup-policies/*": [
-        `backup policy set $1 all=true vms= tags= !--all --except:exact ${POLICY_CHANGE}`,
-        `backup policy set $1 all=false except= --vms:exact --tags:exact ${POLICY_CHANGE}`,
+        `backup policy set $1 all=true vms= tags= !--all --except:exact --except-volumes:exact --except-images:exact ${POLICY_CHANGE}`,
+        `backup policy set $1 all=false except= except_volumes= except_images= --vms:exact --tags:exact ${POLICY_CHANGE}`,
     ],
     "DELETE /backup-policies/*": "backup policy rm $1",
     "PUT /hosts/*/maintenance": "host maintenance on $1 on=true",
@@ -148,6 +151,7 @@ export const COMMANDS = {
     "DELETE /api-tokens/*": "api-token rm $1",
     "POST /credentials/adopt": "credential adopt <kind> <name>",
     "PUT /chap": "chap set --user --secret-file=secret:file",
+    "DELETE /chap": "chap rm <user>",
     "PUT /certificate": "certificate set --name --cert=chain:file --key:file",
     "DELETE /certificate": "certificate rm",
 };
