@@ -8,6 +8,7 @@ use clap::{ArgGroup, Args};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::volumes::{CHANGE_CLIENTS, ChangeClients, Volume};
 
+/// The options of `volume set`.
 #[derive(Args)]
 #[command(group = ArgGroup::new("change").required(true).multiple(true))]
 pub struct Set {
