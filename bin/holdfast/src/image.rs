@@ -174,7 +174,12 @@ impl Image {
             }
 
             Image::Rm { name, now } => {
-                let done = context.query(&DELETE_IMAGE, &name, &DeleteImage { now })?;
+                let delete = |now| context.query(&DELETE_IMAGE, &name, &DeleteImage { now: Some(now) });
+                let done = match delete(now) {
+                    // The bin takes no images yet. The second request asks the question of a permanent deletion.
+                    Err(Failure::Api(refusal)) if refusal.code == "format-not-agreed" => delete(true)?,
+                    result => result?,
+                };
                 let sequel = crate::bin::deleted_text(&done) + &crate::bin::losses_text(&done.losses);
                 output::done(context.json(), &done, &format!("Image {name} is deleted.{sequel}"))
             }

@@ -132,7 +132,7 @@ pub const VOLUME: Kind = Kind {
 #[rustfmt::skip]
 pub const IMAGE: Kind = Kind {
     name: "image", path: "/v1/images", special: Special::Image,
-    deletion: Some("It goes to the recycle bin. VMs that were made from it keep their disks."),
+    deletion: Some("It goes to the recycle bin, once the upgrade to version 0.3 is confirmed. VMs that were made from it keep their disks."),
     fields: &[
         ID, CLUSTER, NAME,
         field("source", Text, Kept, "A URL, or a file in an allowed folder of every host. `debian-13` and some other names need none.").replaces(),

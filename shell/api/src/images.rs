@@ -137,10 +137,10 @@ pub struct ChangeImage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteImage {
-    /// Delete permanently, without keeping anything in the bin. This is implied until the upgrade to version 0.3 is
-    /// confirmed.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub now: bool,
+    /// Delete permanently, without keeping anything in the bin. Until the upgrade to version 0.3 is confirmed, the bin takes no
+    /// images: the default is then true, and false is refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub now: Option<bool>,
 }
 
 /// A request to begin the upload of an image. Its `source` is required, and is the name of the client's file.

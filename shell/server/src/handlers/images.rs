@@ -215,7 +215,7 @@ impl Context {
         let map = self.newest_map().await;
         let image = map.images.get(&name).ok_or_else(|| ApiError::not_found(ObjectType::Image, &name))?;
         let subject = Subject::Image(image.volume);
-        let command = if request.now || map.format < Format::V0_3 {
+        let command = if request.now.unwrap_or(map.format < Format::V0_3) {
             Command::Image(ImageCommand::Delete { name: name.clone() })
         } else {
             Command::Bin(BinCommand::Add { subject, now: unix_seconds() })
