@@ -65,7 +65,12 @@ impl Chap {
                 }
                 let row = |it: &ChapAccount| [it.user.clone(), volumes_text(it)];
                 let rows = status.accounts.iter().map(row).collect();
-                output::table(["USER", "VOLUMES"], rows, "CHAP is off; `holdfast chap set` turns it on.")
+                // A host with the previous release names only its one account.
+                let empty = match &status.user {
+                    Some(user) => format!("iSCSI logins require CHAP as user {}.", output::printable(user)),
+                    None => "CHAP is off; `holdfast chap set` turns it on.".into(),
+                };
+                output::table(["USER", "VOLUMES"], rows, &empty)
             }
 
             Chap::Rm { user } => {

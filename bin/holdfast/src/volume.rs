@@ -461,7 +461,11 @@ fn text(detail: &volumes::VolumeDetail, losses: &str, names: &HostNames) -> Stri
         volume.iqn
     );
     text.extend(volume.origin.iter().map(|origin| format!("clone of {origin}\n")));
-    text.push_str(&format!("clients  {}\n", settings::clients_text(volume)));
+    if detail.is_open_to_all {
+        text.push_str("clients  all that a host admits, until `holdfast cluster confirm-upgrade`\n");
+    } else {
+        text.push_str(&format!("clients  {}\n", settings::clients_text(volume)));
+    }
     text.push_str(losses);
     text.push('\n');
 

@@ -79,11 +79,12 @@ function CopiesTab({ volume }: { volume: Objects["volume"] }) {
 }
 
 function ClientsTab({ volume }: { volume: Objects["volume"] }) {
-  const { sessions = [], urls = [], reservations } = useDetail(volume);
+  const { sessions = [], urls = [], reservations, is_open_to_all } = useDetail(volume);
   return (
     <>
       <Section title="Open to" tools={<Buttons of="volume" it={volume} part="clients" />}>
-        <Table rows={volume.clients ?? []} id={(client) => client} empty="No client but root on a host." texts
+        <Table rows={volume.clients ?? []} id={(client) => client} texts
+          empty={is_open_to_all ? "Every client that a host admits, until the upgrade is confirmed." : "No client but root on a host."}
           columns={[{ title: "Client", by: (client) => client, grow: true }]} />
       </Section>
       {reservations && (

@@ -73,6 +73,9 @@ pub struct VolumeDetail {
     pub sessions: Vec<Session>,
     /// The SCSI reservation and the registered keys. Null if the volume has neither.
     pub reservations: Option<Reservations>,
+    /// True if every client that a host admits may open the volume. This ends when the upgrade to version 0.3 is confirmed.
+    #[serde(default)]
+    pub is_open_to_all: bool,
 }
 
 /// The URLs at which a host serves a volume.

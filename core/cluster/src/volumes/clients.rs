@@ -9,19 +9,15 @@ use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{VolumeClient, VolumeId};
 
 impl ClusterMap {
-    /// Returns the volumes that belong to a VM or an image.
-    pub(crate) fn owned_volumes(&self) -> impl Iterator<Item = VolumeId> {
-        let of_vms =
-            self.vms.values().flat_map(|vm| vm.spec.volumes().chain(vm.disk_deletions.keys().copied()));
-        of_vms.chain(self.images.values().flat_map(|image| image.volumes()))
+    /// Returns true if every admitted client may open the volume, because the format has no lists of clients yet.
+    pub fn is_open_to_all(&self, volume: VolumeId) -> bool {
+        self.format < Format::V0_3 && self.volumes_without_owner().contains(&volume)
     }
 
-    /// Returns the volumes that are not deleted, and belong to no VM or image.
-    pub(crate) fn volumes_without_owner(&self) -> BTreeSet<VolumeId> {
-        let live = self.volumes.values().filter(|volume| !volume.is_hidden());
-        let mut free: BTreeSet<VolumeId> = live.map(|volume| volume.id).collect();
-
-        for owned in self.owned_volumes() {
+    /// Returns the volumes that belong to a VM or an image.
+    pub(crate) fn owned_volumes(&self) -> impl Iterator<Item = VolumeId> {
+        let detaching = self.vms.values().flat_map(|vm| vm.disk_deletions.keys().copied());
+        for owned in self.owned_volumes().chain(detaching) {
             free.remove(&owned);
         }
         free
@@ -29,7 +25,12 @@ impl ClusterMap {
 }
 
 /// Replaces a volume's clients. A CHAP account need not exist, because the restore of a site brings no secrets.
-pub(crate) fn set(map: &mut ClusterMap, id: VolumeId, clients: Vec<VolumeClient>) -> Outcome {
+pub(crate) fn set(
+    map: &mut ClusterMap,
+    id: VolumeId,
+    clients: Vec<VolumeClient>,
+    are_inherited: bool,
+) -> Outcome {
     if clients.len() > MAX_VOLUME_CLIENTS {
         return Err(CommandError::LimitReached {
             what: "clients of a volume".into(),
@@ -38,9 +39,9 @@ pub(crate) fn set(map: &mut ClusterMap, id: VolumeId, clients: Vec<VolumeClient>
     }
     let volume = map.volumes.get_mut(&id).ok_or(CommandError::NoSuchVolume(id))?;
 
-    let is_same = volume.clients == clients && !volume.has_inherited_clients;
+    let is_same = volume.clients == clients && volume.has_inherited_clients == are_inherited;
     volume.clients = clients;
-    volume.has_inherited_clients = false;
+    volume.has_inherited_clients = are_inherited;
     Ok((SingleResult::Done, if is_same { Changed::No } else { Changed::Yes }))
 }
 

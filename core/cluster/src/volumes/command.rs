@@ -28,8 +28,8 @@ pub enum VolumeCommand {
     SetCopies { subject: Subject, copies: u8, may_lower: bool },
     /// Resolves the volume's segments whose copies differ: the copy on `host` stays, and the others are rebuilt.
     Resolve { volume: VolumeId, host: HostId },
-    /// Replaces the clients that may open a volume.
-    SetClients { volume: VolumeId, clients: Vec<VolumeClient> },
+    /// Replaces the clients that may open a volume. `are_inherited` sets [`crate::Volume::has_inherited_clients`].
+    SetClients { volume: VolumeId, clients: Vec<VolumeClient>, are_inherited: bool },
     /// Keeps the access of the CHAP account and of these clients to the volumes that they can open before format 56. It
     /// precedes `RaiseFormat` in one batch.
     InheritClients(Vec<VolumeClient>),
@@ -67,7 +67,9 @@ impl VolumeCommand {
                 copies::set_copies(map, subject, copies, may_lower)
             }
             Self::Resolve { volume, host } => differences::resolve(map, volume, host),
-            Self::SetClients { volume, clients } => volumes::clients::set(map, volume, clients),
+            Self::SetClients { volume, clients, are_inherited } => {
+                volumes::clients::set(map, volume, clients, are_inherited)
+            }
             Self::InheritClients(clients) => volumes::clients::inherit(map, clients),
         }
     }

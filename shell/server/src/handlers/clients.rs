@@ -75,7 +75,11 @@ impl Context {
         let volume = self.find_volume(&name)?.id;
         self.propose_planned(Basis::SameMap, |map| {
             let clients = edited_clients(map, volume, &request)?;
-            Ok(vec![SingleCommand::Volume(VolumeCommand::SetClients { volume, clients })])
+            Ok(vec![SingleCommand::Volume(VolumeCommand::SetClients {
+                volume,
+                clients,
+                are_inherited: false,
+            })])
         })
         .await?;
 

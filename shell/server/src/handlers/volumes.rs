@@ -155,6 +155,7 @@ impl Context {
             segments,
             sessions,
             reservations: super::reservations::show(&map, volume.id),
+            is_open_to_all: map.is_open_to_all(volume.id),
         })
     }
 

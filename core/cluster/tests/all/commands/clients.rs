@@ -69,7 +69,11 @@ fn a_named_client_keeps_its_volume_in_a_vm_and_ends_with_its_account() {
 
     ok(
         &mut map,
-        Command::Volume(VolumeCommand::SetClients { volume: SHARE, clients: clients(&["chap:files"]) }),
+        Command::Volume(VolumeCommand::SetClients {
+            volume: SHARE,
+            clients: clients(&["chap:files"]),
+            are_inherited: false,
+        }),
     );
     ok(&mut map, attach(SHARE.0));
     assert_eq!(open_to(&map, Some("files")), ["share"]);

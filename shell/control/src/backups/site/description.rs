@@ -48,7 +48,7 @@ pub(super) struct Object {
     pub snapshot_schedule: Option<Schedule>,
     /// The clients of the volume or of the VM's disks, by the volumes' names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub clients: BTreeMap<String, Vec<String>>,
+    pub clients: BTreeMap<String, super::clients::Clients>,
 }
 
 impl Object {

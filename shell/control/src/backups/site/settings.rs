@@ -37,7 +37,7 @@ pub(super) struct Settings {
     images: Vec<String>,
     api_tokens: Vec<String>,
     has_chap: bool,
-    /// The user names of the CHAP accounts. Version 0.2 stored only `has_chap`.
+    /// The user names of the CHAP accounts. It is empty before format 56, when no volume has a list of clients.
     chap_users: Vec<String>,
 }
 
@@ -106,7 +106,7 @@ impl Settings {
             images: map.images.keys().cloned().collect(),
             api_tokens: map.api_tokens.keys().cloned().collect(),
             has_chap: map.all_chap_accounts().next().is_some(),
-            chap_users: map.all_chap_accounts().map(|it| it.user.clone()).collect(),
+            chap_users: map.chap_accounts.keys().cloned().collect(),
         }
     }
 
