@@ -87,3 +87,19 @@ impl ClusterMap {
         for_all.any(|policy| is_vm || policy.excepts(subject)) && self.backup_plans(subject).next().is_none()
     }
 }
+
+/// Lets the subjects that format 56 adds to a policy wait for that policy's next run. An admin can except them only from now
+/// on, and their first backups may fill the target.
+pub(crate) fn await_next_runs(map: &mut ClusterMap) {
+    let subjects = map.standalone_subjects();
+    for (name, policy) in map.backup_policies.iter().filter(|(_, policy)| policy.all_vms_except.is_some()) {
+        let states = map.backups.iter().filter(|((_, target), _)| *target == policy.target);
+        let runs = states.filter_map(|(_, state)| state.last_runs.get(name).copied());
+        let Some(last_run) = runs.max_by_key(|run| run.uptime) else { continue };
+
+        for subject in subjects.iter().filter(|subject| !policy.subjects.contains(subject)) {
+            let state = map.backups.entry((*subject, policy.target.clone())).or_default();
+            state.make_mut().last_runs.entry(name.clone()).or_insert(last_run);
+        }
+    }
+}

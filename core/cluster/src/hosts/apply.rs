@@ -46,15 +46,13 @@ pub(crate) fn raise_format(map: &mut ClusterMap, to: Format) -> (SingleResult, C
             vm.expiring_restart = vm.restart.take();
         }
     }
-    if to >= Format::V0_3 {
+
+    let before = core::mem::replace(&mut map.format, to);
+    if before < Format::V0_3 && to >= Format::V0_3 {
         crate::sessions::chap::move_into_table(map);
-    }
-
-    if map.format < Format::V0_3 && to >= Format::V0_3 {
         crate::networks::user::narrow(map, |vm| !vm.spec.uses_user_network());
+        crate::backups::coverage::await_next_runs(map);
     }
-
-    map.format = to;
     (SingleResult::Done, Changed::Yes)
 }
 

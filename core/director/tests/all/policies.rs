@@ -271,3 +271,18 @@ fn the_backups_of_images_and_the_exceptions_wait_for_the_upgrade() {
         assert!(command.is_allowed_in(Format::V0_3) && !command.is_allowed_in(Format::V0_2), "{command:?}");
     }
 }
+
+#[test]
+fn the_volumes_that_an_upgrade_adds_to_a_policy_wait_for_its_next_run() {
+    let (mut map, template) = with_policy_for_all();
+    map.format = Format::V0_2;
+    let backup = StoredBackup { target: "nas".into(), created: right(DAY), ..StoredBackup::default() }.into();
+    let stored = BackupCommand::Stored { subject: Subject::Vm(VmId(1)), backup, plans: vec!["daily".into()] };
+    must_apply(&mut map, Command::Backup(stored));
+
+    must_apply(&mut map, Command::RaiseFormat { to: Format::V0_3 });
+    for subject in [DEMO, template] {
+        let plan = map.backup_plans(subject).next().expect("the policy covers it");
+        assert_eq!(plan.due(right(DAY + HOUR)), UnixSeconds(2 * DAY));
+    }
+}
