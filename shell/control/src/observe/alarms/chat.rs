@@ -6,6 +6,7 @@
 use super::text::{self, Sender};
 use crate::system::curl::only_server;
 use holdfast_alarm::Message;
+use serde_json::{Value, json};
 
 /// Maximum length of a message, which every service takes whole. Slack splits a message after 4,000 characters, and
 /// Rocket.Chat refuses more than 5,000 by default.
@@ -14,6 +15,8 @@ const MAX_BYTES: usize = 4000;
 const FRAME_BYTES: usize = 800;
 /// The room that each line of a shortened message gets at least.
 const MIN_LINE_BYTES: usize = 300;
+/// The domains of the workflows that replace the connectors of Teams.
+const WORKFLOW_DOMAINS: [&str; 2] = [".logic.azure.com", ".api.powerplatform.com"];
 /// A space without width. It breaks a piece of markup, and leaves its look.
 const BREAK: char = '\u{200b}';
 
@@ -24,12 +27,37 @@ pub(super) enum Markup {
     Entities,
     /// Google Chat would show the entities, but reads `<users/all>` as a mention.
     GoogleChat,
+    /// A workflow of Teams posts only an Adaptive Card, whose runs of text have no markup.
+    Card,
 }
 
 impl Markup {
     pub(super) fn of(url: &str) -> Self {
-        if only_server(url) == "https://chat.googleapis.com" { Markup::GoogleChat } else { Markup::Entities }
+        match only_server(url).trim_end_matches(":443") {
+            "https://chat.googleapis.com" => Markup::GoogleChat,
+            server if WORKFLOW_DOMAINS.iter().any(|domain| server.ends_with(domain)) => Markup::Card,
+            _ => Markup::Entities,
+        }
     }
+}
+
+/// Returns the request for the service at `url`.
+pub(super) fn body(sender: &Sender<'_>, message: &Message, url: &str) -> Value {
+    let markup = Markup::of(url);
+    let mut body = json!({ "text": text(sender, message, if markup == Markup::Card { Markup::Entities } else { markup }) });
+
+    // The stock workflow accepts any request, and fails later without a card. A workflow of one's own may read `text`.
+    if markup == Markup::Card {
+        let run =
+            |line: &str| json!({ "type": "RichTextBlock", "inlines": [{ "type": "TextRun", "text": line }] });
+        let blocks: Vec<Value> =
+            text(sender, message, markup).lines().filter(|line| !line.is_empty()).map(run).collect();
+        let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": blocks });
+        body["type"] = "message".into();
+        body["attachments"] =
+            json!([{ "contentType": "application/vnd.microsoft.card.adaptive", "content": card }]);
+    }
+    body
 }
 
 /// Returns the whole message if it fits. Otherwise each alarm gets one line, and those without room are counted.
@@ -76,6 +104,7 @@ fn escaped(line: &str, markup: Markup, max_bytes: usize) -> String {
         let is_in_word = follows_word && next.is_alphanumeric();
 
         let piece = match (c, markup) {
+            (_, Markup::Card) if !c.is_control() => c.to_string(),
             ('&', Markup::Entities) => "&amp;".into(),
             ('<', Markup::Entities) => "&lt;".into(),
             ('>', Markup::Entities) => "&gt;".into(),
@@ -122,6 +151,20 @@ mod tests {
             let escaped = escaped(line, Markup::of(url), usize::MAX);
             assert_eq!(escaped.replace(BREAK, "|"), format!("{expected}\n"));
         }
+    }
+
+    #[test]
+    fn a_workflow_of_teams_gets_a_card_with_the_plain_text() {
+        let registry = AlarmRegistry::default();
+        let mut message = message(MessageKind::Raised);
+        message.alarms[0].summary = "R&D <old> *is* down".into();
+        let body_for = |url| body(&sender(&registry), &message, url);
+
+        let card =
+            &body_for("https://prod-1.westeurope.logic.azure.com:443/workflows/x?sig=y")["attachments"][0];
+        assert_eq!(card["content"]["type"], "AdaptiveCard");
+        assert!(card["content"]["body"].to_string().contains("R&D <old> *is* down"), "{card}");
+        assert!(body_for("https://hooks.slack.com/services/x").get("attachments").is_none());
     }
 
     #[test]

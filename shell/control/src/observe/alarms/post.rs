@@ -50,7 +50,7 @@ pub(super) async fn to_chat(
     sender: &Sender<'_>,
     message: &Message,
 ) -> Result<Delivery, NotStarted> {
-    let body = json!({ "text": chat::text(sender, message, chat::Markup::of(url)) });
+    let body = chat::body(sender, message, url);
     let answer = post(curl, url, &body.to_string()).await?;
     Ok(judge(Receiver::Service, &answer, &secrets(url)))
 }
