@@ -66,10 +66,18 @@ impl Uploads {
         let by_bucket: BTreeMap<String, Option<Vec<Upload>>> =
             serde_json::from_slice(listing).map_err(|_| "rclone sent no valid list of uploads")?;
 
+        // An upload that the server refuses must not keep the later ones.
+        let mut outcome = Ok(());
         for upload in by_bucket.into_values().flatten().flatten().filter(|it| self.is_own(&it.key)) {
-            if age.is_zero() || self.age_of(&upload)?.is_some_and(|its_age| its_age >= age) {
-                self.send(&Method::DELETE, &upload)?;
-            }
+            let aborted = self.abort_if_old(&upload, age);
+            outcome = outcome.and(aborted);
+        }
+        outcome
+    }
+
+    fn abort_if_old(&self, upload: &Upload, age: Duration) -> Result<(), String> {
+        if age.is_zero() || self.age_of(upload)?.is_some_and(|its_age| its_age >= age) {
+            self.send(&Method::DELETE, upload)?;
         }
         Ok(())
     }
@@ -119,8 +127,20 @@ impl Uploads {
         match options.and_then(|options| run_curl(curl.stdin(options))) {
             Ok((status, body)) if status.is_success() => Ok(Some(String::from_utf8_lossy(&body).into())),
             Ok((StatusCode::NOT_FOUND, _)) => Ok(None),
-            Ok((status, _)) => Err(format!("{method} {} failed: {status}", upload.key)),
+            Ok((status, body)) => {
+                Err(format!("{method} {} failed: {status}{}", upload.key, error_code(&body)))
+            }
             Err(cause) => Err(format!("{method} {} failed: {cause}", upload.key)),
         }
     }
+}
+
+/// Returns the code in an error of S3, such as ` (AccessDenied)`. The rest of the answer may repeat the request's credentials.
+fn error_code(answer: &[u8]) -> String {
+    let answer = String::from_utf8_lossy(answer);
+    let Ok(document) = roxmltree::Document::parse(&answer) else { return String::new() };
+    let code =
+        document.descendants().find(|node| node.tag_name().name() == "Code").and_then(|node| node.text());
+    let is_word = |code: &&str| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    code.filter(is_word).map(|code| format!(" ({code})")).unwrap_or_default()
 }
