@@ -177,7 +177,7 @@ impl Image {
                 let delete = |now| context.query(&DELETE_IMAGE, &name, &DeleteImage { now: Some(now) });
                 let done = match delete(now) {
                     // The bin takes no images yet. The second request asks the question of a permanent deletion.
-                    Err(Failure::Api(refusal)) if refusal.code == "format-not-agreed" => delete(true)?,
+                    Err(Failure::Api(refusal)) if &*refusal.code == "format-not-agreed" => delete(true)?,
                     result => result?,
                 };
                 let sequel = crate::bin::deleted_text(&done) + &crate::bin::losses_text(&done.losses);

@@ -2,7 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod command;
-mod coverage;
+pub(crate) mod coverage;
 pub(crate) mod integrity;
 pub(crate) mod ledger;
 mod planning;

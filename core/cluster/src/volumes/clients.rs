@@ -16,8 +16,17 @@ impl ClusterMap {
 
     /// Returns the volumes that belong to a VM or an image.
     pub(crate) fn owned_volumes(&self) -> impl Iterator<Item = VolumeId> {
-        let detaching = self.vms.values().flat_map(|vm| vm.disk_deletions.keys().copied());
-        for owned in self.owned_volumes().chain(detaching) {
+        let of_vms =
+            self.vms.values().flat_map(|vm| vm.spec.volumes().chain(vm.disk_deletions.keys().copied()));
+        of_vms.chain(self.images.values().flat_map(|image| image.volumes()))
+    }
+
+    /// Returns the volumes that are not deleted, and belong to no VM or image.
+    pub(crate) fn volumes_without_owner(&self) -> BTreeSet<VolumeId> {
+        let live = self.volumes.values().filter(|volume| !volume.is_hidden());
+        let mut free: BTreeSet<VolumeId> = live.map(|volume| volume.id).collect();
+
+        for owned in self.owned_volumes() {
             free.remove(&owned);
         }
         free
