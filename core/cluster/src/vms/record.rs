@@ -593,6 +593,8 @@ pub struct NewVm {
     pub disk_limits: alloc::collections::BTreeMap<u8, DiskLimits>,
     /// True if the VM is the restore of one without [`Vm::has_narrow_reach`]. Since format 56.
     pub keeps_wide_reach: bool,
+    /// The slots of a restored VM's disks that have [`VmDisk::outlives_vm`]. Since format 56.
+    pub outliving_slots: alloc::collections::BTreeSet<u8>,
 }
 
 impl crate::ClusterMap {
@@ -606,7 +608,7 @@ impl crate::ClusterMap {
 impl NewVm {
     /// Returns the first format that can create this VM.
     pub(crate) fn format(&self) -> crate::Format {
-        if self.keeps_wide_reach {
+        if self.keeps_wide_reach || !self.outliving_slots.is_empty() {
             return crate::Format::V0_3;
         }
 

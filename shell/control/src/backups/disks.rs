@@ -46,7 +46,7 @@ pub(super) fn gaps(map: &ClusterMap, vm: &Vm, stored: &Blueprint, excluded: &[Vo
             size: volume.size,
             pool: (volume.pool.clone(), volume.copies),
             identity: map.disk_identity(Some(vm), id),
-            attachment: Disk::new(attachment, vm.limits_of(id)),
+            attachment: Disk::of(vm, id, attachment),
         })
     })
     .collect()

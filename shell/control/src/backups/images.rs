@@ -122,7 +122,7 @@ impl StoredTemplate {
         };
         let disk = |part: &Growing<TemplatePart>| {
             let TemplatePart { role, slot, bus, read_only, limits, volume: _, source: _ } = **part;
-            Disk { role, slot, bus, read_only, limits }
+            Disk { role, slot, bus, read_only, limits, outlives_vm: false }
         };
         Self {
             settings: VmSettings::clone(settings),

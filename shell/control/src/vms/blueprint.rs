@@ -12,7 +12,7 @@ use holdfast_cluster::{
 use holdfast_director::new_vm::{self, FirstBoot};
 use holdfast_settings::DiskLimits;
 use holdfast_settings::PortSettings;
-use holdfast_types::{Attachment, DiskRole, SnapshotId};
+use holdfast_types::{Attachment, DiskRole, SnapshotId, VolumeId};
 use holdfast_vm::{mac_text, uuid_text};
 use serde::{Deserialize, Serialize};
 
@@ -84,11 +84,24 @@ pub(crate) struct Disk {
     pub read_only: bool,
     #[serde(default, skip_serializing_if = "DiskLimits::is_unlimited")]
     pub limits: DiskLimits,
+    /// See [`holdfast_cluster::VmDisk::outlives_vm`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outlives_vm: bool,
 }
 
 impl Disk {
-    pub(crate) fn new(Attachment { role, slot, bus, read_only, .. }: Attachment, limits: DiskLimits) -> Self {
-        Self { role, slot, bus: DiskBus::from_number(bus), read_only, limits }
+    /// Describes a volume of `vm`, which has the place `attachment` in the guest.
+    pub(crate) fn of(vm: &Vm, volume: VolumeId, attachment: Attachment) -> Self {
+        let Attachment { role, slot, bus, read_only, .. } = attachment;
+        let outlives_vm = vm.spec.disks.iter().any(|disk| disk.volume == volume && disk.outlives_vm);
+        Self {
+            role,
+            slot,
+            bus: DiskBus::from_number(bus),
+            read_only,
+            limits: vm.limits_of(volume),
+            outlives_vm,
+        }
     }
 }
 
@@ -115,8 +128,7 @@ pub enum Identity {
 impl Blueprint {
     /// Describes a VM with the disks of one of its snapshots. Returns `None` if a part of the snapshot is gone.
     pub fn of(map: &ClusterMap, vm: &Vm, parts: &[SnapshotId]) -> Option<Blueprint> {
-        let disk =
-            |part: &SnapshotId| Some(Disk::new(map.snapshot(*part)?.attachment?, vm.limits_of(part.volume)));
+        let disk = |part: &SnapshotId| Some(Disk::of(vm, part.volume, map.snapshot(*part)?.attachment?));
         let mut blueprint =
             Self { disks: parts.iter().map(disk).collect::<Option<_>>()?, ..Self::without_disks(vm) };
         // The disks need the firmware under which they were written.
@@ -367,8 +379,14 @@ impl Blueprint {
         let had_wide_reach = !self.has_narrow_reach && spec.uses_user_network();
         let keeps_wide_reach = had_wide_reach && !is_new && map.format >= holdfast_cluster::Format::V0_3;
 
+        // A copy owns all its disks.
+        let outlives =
+            |disk: &&Disk| disk.outlives_vm && !is_new && map.format >= holdfast_cluster::Format::V0_3;
+        let outliving_slots = self.disks.iter().filter(outlives).map(|disk| disk.slot).collect();
+
         let new = NewVm {
             keeps_wide_reach,
+            outliving_slots,
             disk_limits,
             start_order: start_order.unwrap_or_default(),
             name: name.into(),
@@ -454,6 +472,24 @@ mod tests {
             let stored = serde_json::to_string(&Blueprint::without_disks(&vm)).unwrap();
             assert_eq!(keeps(&stored, Identity::Original, Format::V0_3), !has_narrow_reach);
         }
+    }
+
+    #[test]
+    fn an_attached_volume_stays_one_in_a_restored_vm_and_a_copy_owns_it() {
+        use holdfast_cluster::{Format, VmDisk};
+        let attached = VmDisk { volume: VolumeId(7), slot: 1, outlives_vm: true, ..VmDisk::default() };
+        let vm =
+            Vm { spec: VmSpec { disks: vec![attached.into()], ..VmSpec::default() }.into(), ..Vm::default() };
+        let disks = vm.attachments().map(|(volume, attachment)| Disk::of(&vm, volume, attachment)).collect();
+        let stored = serde_json::json!(Blueprint { disks, ..Blueprint::without_disks(&vm) });
+        let read: Blueprint = serde_json::from_value(stored).unwrap();
+        let slots = |identity, format| {
+            let map = ClusterMap { format, ..ClusterMap::default() };
+            Vec::from_iter(read.new_vm(&map, "a", &[], identity).unwrap().0.outliving_slots)
+        };
+        assert_eq!(slots(Identity::Original, Format::V0_3), [1]);
+        assert!(slots(Identity::New, Format::V0_3).is_empty());
+        assert!(slots(Identity::Original, Format::V0_2).is_empty(), "version 0.2 lacks the field");
     }
 
     #[test]

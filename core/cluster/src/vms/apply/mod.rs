@@ -93,9 +93,9 @@ fn make(map: &mut ClusterMap, new: &NewVm, old: Option<&Vm>) -> Outcome {
                 disks.iter().map(|disk| disk.slot).chain(new.disks.iter().filter_map(|disk| disk.slot));
             let slot = slot.unwrap_or_else(|| devices::free_slot(taken));
             let limits = new.disk_limits.get(&slot).copied().unwrap_or_default();
-            disks.push(
-                VmDisk { volume, role, read_only, slot, bus, content, limits, ..VmDisk::default() }.into(),
-            );
+            let outlives_vm = new.outliving_slots.contains(&slot);
+            let disk = VmDisk { volume, role, read_only, slot, bus, content, limits, ..VmDisk::default() };
+            disks.push(VmDisk { outlives_vm, ..disk }.into());
         }
     }
 

@@ -191,6 +191,18 @@ fn a_volume_that_existed_before_it_was_attached_outlives_the_vm() {
     assert_eq!(map.writers[&VolumeId(1)].process, None, "any client may write to it");
 }
 
+#[test]
+fn an_attached_volume_outlives_a_restored_vm_too() {
+    let mut map = cluster(3);
+    let Command::Vm(VmCommand::Create(mut new)) = new_vm("web", &["web", "archive"], false) else {
+        unreachable!()
+    };
+    new.make_mut().outliving_slots.insert(1);
+    ok(&mut map, Command::Vm(VmCommand::Create(new)));
+    ok(&mut map, Command::Vm(VmCommand::Delete { vm: VmId(1) }));
+    assert_eq!(map.volumes.values().map(|volume| &volume.name).collect::<Vec<_>>(), ["archive"]);
+}
+
 /// A running VM switches to UEFI, and its second disk (volume 2) becomes a SATA disk that boots first. `disks` lists each
 /// volume with its slot on the guest's bus. Volume 3 is created for the UEFI variables.
 #[test]
