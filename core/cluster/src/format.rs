@@ -64,7 +64,10 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "warm imports, and imports that continue after an interruption"),
     (Format::V0_2, "IDs for pools, rules, policies, targets, API tokens and login providers"),
     (Format::V0_2, "a single verified backup in the status of backups"),
-    (Format::V0_3, "a list of clients for each volume, and several CHAP accounts"),
+    (
+        Format::V0_3,
+        "several CHAP accounts, and a list of clients for each volume; narrow the inherited ones in `holdfast volume show`",
+    ),
     (Format::V0_3, "backups of images and templates, and of all volumes by a policy for everything"),
     (Format::V0_3, "images, templates and snapshot schedules in the recycle bin"),
     (Format::V0_3, "the limit on the private ranges that new guests reach from the built-in network"),

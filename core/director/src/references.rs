@@ -61,11 +61,15 @@ fn to_data(map: &ClusterMap, subject: Subject) -> Vec<Reference> {
     };
     let policies = map.backup_policies.iter().filter_map(|(name, policy)| of_policy((name, policy)));
 
-    let sequel = if map.format >= Format::V0_3 { "returns only with it" } else { "does not return" };
+    let sequel = if map.format >= Format::V0_3 {
+        "A replacement does not inherit it."
+    } else {
+        "It does not return from the bin."
+    };
     let schedule = map.snapshot_schedules.contains_key(&subject).then(|| Reference {
         holder: Holder::SnapshotSchedule,
         name: map.name_of(subject).unwrap_or_default().into(),
-        text: format!("The snapshot schedule of {what} ends, and {sequel} from the bin."),
+        text: format!("The snapshot schedule of {what} ends. {sequel}"),
     });
     policies.chain(schedule).collect()
 }

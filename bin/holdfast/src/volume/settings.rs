@@ -6,7 +6,7 @@ use crate::global::Context;
 use crate::{output, value};
 use clap::{ArgGroup, Args};
 use holdfast_api::snapshots::SubjectType;
-use holdfast_api::volumes::{CHANGE_CLIENTS, ChangeClients, Volume};
+use holdfast_api::volumes::{CHANGE_CLIENTS, ChangeClients, VOLUME, Volume};
 
 /// The options of `volume set`.
 #[derive(Args)]
@@ -38,9 +38,12 @@ impl Set {
             return output::done(context.json(), &changed, &changed_copies_text(&changed, copies));
         }
 
+        let old = context.ask(&VOLUME, &name)?.volume.clients;
         let volume =
             context.send(&CHANGE_CLIENTS, &name, &ChangeClients { clients, add_clients, remove_clients })?;
-        let text = format!("The clients of volume {} are now: {}.", volume.name, clients_text(&volume));
+        let removed = crate::lists::removed_text("clients", &old, &volume.clients);
+        let text =
+            format!("The clients of volume {} are now: {}.{removed}", volume.name, clients_text(&volume));
         output::done(context.json(), &volume, &text)
     }
 }
