@@ -29,7 +29,13 @@ export const userNetworkActions = [
         run: ({ ranges }) => openDialog({
             title: "Private ranges of the network user", about: "All guests on this network reach these ranges. The subnets of the hosts stay closed.",
             fields: [{ name: "ranges", label: "Ranges", kind: "lines", hint: "One on each line, like 10.20.0.0/16 or 10.30.0.7", value: ranges.join("\n") }],
-            verb: "Save", request: (values) => ["PATCH", "/user-network", { ranges: values.ranges ?? [] }],
+            verb: "Save",
+            request: (values) => {
+                const wanted = (values.ranges ?? []);
+                const add_ranges = wanted.filter((range) => !ranges.includes(range));
+                const remove_ranges = ranges.filter((range) => !wanted.includes(range));
+                return ["PATCH", "/user-network", { add_ranges, remove_ranges }];
+            },
         }),
     },
     {

@@ -58,8 +58,8 @@ function CopiesTab({ volume }) {
             ] }) }));
 }
 function ClientsTab({ volume }) {
-    const { sessions = [], urls = [], reservations } = useDetail(volume);
-    return (_jsxs(_Fragment, { children: [_jsx(Section, { title: "Open to", tools: _jsx(Buttons, { of: "volume", it: volume, part: "clients" }), children: _jsx(Table, { rows: volume.clients ?? [], id: (client) => client, empty: "No client but root on a host.", texts: true, columns: [{ title: "Client", by: (client) => client, grow: true }] }) }), reservations && (_jsxs(Section, { title: "SCSI reservations", tools: _jsx(Buttons, { of: "volume", it: volume, part: "reservations" }), children: [_jsx("p", { children: reservations.kind ? `Type: ${reservations.kind}` : "Nobody holds a reservation, so every client may write." }), _jsx(Table, { rows: reservations.initiators, id: (it) => it.port, empty: "No keys are registered.", texts: true, columns: [
+    const { sessions = [], urls = [], reservations, is_open_to_all } = useDetail(volume);
+    return (_jsxs(_Fragment, { children: [_jsx(Section, { title: "Open to", tools: _jsx(Buttons, { of: "volume", it: volume, part: "clients" }), children: _jsx(Table, { rows: volume.clients ?? [], id: (client) => client, texts: true, empty: is_open_to_all ? "Every client that a host admits, until the upgrade is confirmed." : "No client but root on a host.", columns: [{ title: "Client", by: (client) => client, grow: true }] }) }), reservations && (_jsxs(Section, { title: "SCSI reservations", tools: _jsx(Buttons, { of: "volume", it: volume, part: "reservations" }), children: [_jsx("p", { children: reservations.kind ? `Type: ${reservations.kind}` : "Nobody holds a reservation, so every client may write." }), _jsx(Table, { rows: reservations.initiators, id: (it) => it.port, empty: "No keys are registered.", texts: true, columns: [
                             { title: "Key", by: (it) => it.key ?? "" },
                             { title: "Holder", by: (it) => (it.is_holder ? "yes" : "no") },
                             { title: "Initiator port", by: (it) => it.port, grow: true },

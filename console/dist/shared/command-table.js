@@ -79,7 +79,7 @@ export const COMMANDS = {
     "PATCH /images/*": "image set $1 --kind",
     "DELETE /images/*": "image rm $1 --now",
     "POST /networks": ["bridge", "uplink"].map((link) => `network add <name> !--${link} <${link}> --vlan --trunk`),
-    "PATCH /user-network": ["network set user --ranges/--no-ranges", "network set user --narrow --narrow-all"],
+    "PATCH /user-network": ["network set user --add-ranges --remove-ranges", "network set user --narrow --narrow-all"],
     "PATCH /networks/*": ["network set $1 --bridge --uplink --vlan/--untagged --force", "network set $1 vlan=0 --bridge --uplink --trunk --force"],
     "DELETE /networks/*": "network rm $1",
     "POST /rules": [

@@ -1021,7 +1021,7 @@ export type VmWorkTag = { add?: (string)[]; remove?: (string)[]; };
 export type Volume = { clients?: (string)[]; copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations_version?: number | null; revision: string; rollback?: RollbackState | null; size: number; snapshots: number; };
 
 /** A volume with details of its segments and sessions. */
-export type VolumeDetail = { clients?: (string)[]; copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations?: Reservations | null; reservations_version?: number | null; revision: string; rollback?: RollbackState | null; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots: number; urls: (VolumeUrls)[]; };
+export type VolumeDetail = { clients?: (string)[]; copies: number; created_ms: number; health: Health; id: number; iqn: string; is_open_to_all?: boolean; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations?: Reservations | null; reservations_version?: number | null; revision: string; rollback?: RollbackState | null; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots: number; urls: (VolumeUrls)[]; };
 
 /** A page of a list. */
 export type VolumeList = { items: (Volume)[]; next?: string | null; revision: number; total: number; };
