@@ -15,7 +15,8 @@ use holdfast_types::{
 /// request takes only a few bytes but causes one reply per volume.
 pub(crate) const MAX_LISTS: usize = 16;
 /// The same text serves both causes, so that a client cannot probe for the names of other volumes.
-const UNKNOWN_EXPORT: &str = "no such volume, or it is not open to this client; see `holdfast volume show`";
+pub(crate) const UNKNOWN_EXPORT: &str =
+    "no such volume, or it is not open to this client; see `holdfast volume show`";
 
 /// The options negotiated so far.
 #[derive(Debug, Default)]

@@ -273,7 +273,10 @@ fn vm_export_names_work_only_on_the_vm_socket() {
         client.send(&[0, 0, 0, 3]);
         let answer = client.send(&option(7, &info_request("demo@web.7", &[])));
         assert_eq!(client.logged_in.is_some(), for_vms);
-        assert_eq!(answer == option_answer(7, ERROR | 6, b""), !for_vms);
+        assert_eq!(
+            answer == option_answer(7, ERROR | 6, crate::negotiate::UNKNOWN_EXPORT.as_bytes()),
+            !for_vms
+        );
     }
 }
 
@@ -284,7 +287,7 @@ fn an_unsupported_option_is_refused_and_negotiation_continues() {
         assert_eq!(client.send(&option(unsupported, b"")), option_answer(unsupported, ERROR | 1, b""));
     }
     let unknown = client.send(&option(7, &info_request("none", &[])));
-    assert_eq!(unknown, option_answer(7, ERROR | 6, b""));
+    assert_eq!(unknown, option_answer(7, ERROR | 6, crate::negotiate::UNKNOWN_EXPORT.as_bytes()));
     let malformed = client.send(&option(7, b"\0\0\0\x09demo"));
     assert_eq!(malformed, option_answer(7, ERROR | 3, b""));
     let trailing = [info_request("demo", &[]), vec![0]].concat();
@@ -311,7 +314,11 @@ fn an_export_that_is_not_known_yet_is_refused_only_by_a_newer_map() {
             client.lookup_finished(minutes, true);
             assert_eq!(client.logged_in, Some(VolumeId(9)));
         } else {
-            let answers = [option_answer(7, ERROR | 6, b""), option_answer(8, 1, b"")].concat();
+            let answers = [
+                option_answer(7, ERROR | 6, crate::negotiate::UNKNOWN_EXPORT.as_bytes()),
+                option_answer(8, 1, b""),
+            ]
+            .concat();
             assert_eq!(client.lookup_finished(minutes, true), answers);
             assert_eq!(client.session.next_timer(), Some(minutes + Duration::from_secs(15)));
         }

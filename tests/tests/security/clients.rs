@@ -5,6 +5,7 @@ use holdfast_tests::command::{run, succeed};
 use holdfast_tests::namespaces::isolated;
 use holdfast_tests::nbd::Client;
 use holdfast_tests::until;
+use holdfast_tests::vms::IMAGE;
 use holdfast_tests::wait::LIMIT;
 
 const HOST: &str = "192.0.2.1";
@@ -92,7 +93,10 @@ fn a_client_lists_and_opens_only_the_volumes_that_were_given_to_it() {
         cluster.add_idle_image();
         let user_data = cluster.folder().join("user-data");
         std::fs::write(&user_data, "#cloud-config\npassword: payroll\n").expect("the folder can be written");
-        cluster.create_vm("payroll", &["--uefi", "--tpm", "--user-data", &user_data.to_string_lossy()]);
+        cli(&format!(
+            "vm create {IMAGE} payroll --memory 256M --uefi --tpm --user-data {}",
+            user_data.display()
+        ));
         cli("vm snapshot create payroll first");
         cli("image add gold --from-vm payroll");
         for (volume, client) in

@@ -40,10 +40,12 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
 ];
 
 /// The lists of `set` commands that have no `--add-` and `--remove-` options, with the reason.
-const PLAIN_LISTS: [(&str, &str); 8] = [
+const PLAIN_LISTS: [(&str, &str); 10] = [
     ("boot", "it is an order"),
     ("cdrom", "each position is a drive"),
     ("except", "--add-vms and --remove-vms edit it"),
+    ("except-volumes", "--add-volumes and --remove-volumes edit it"),
+    ("except-images", "--add-images and --remove-images edit it"),
     ("allow", "it adds"),
     ("deny", "it removes"),
     ("narrow", "it removes, and nothing adds"),
