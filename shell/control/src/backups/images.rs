@@ -140,7 +140,7 @@ impl StoredTemplate {
             settings.rate = settings.rate.filter(|_| network != USER_NETWORK);
             Growing::from(Interface { network, slot, model, settings, ..Interface::default() })
         };
-        let part = |&Disk { role, slot, bus, read_only, limits }: &Disk| {
+        let part = |&Disk { role, slot, bus, read_only, limits, outlives_vm: _ }: &Disk| {
             Growing::from(TemplatePart { role, slot, bus, read_only, limits, ..TemplatePart::default() })
         };
         Template {
