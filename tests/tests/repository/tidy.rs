@@ -379,7 +379,10 @@ fn nothing_slow_runs_on_the_liveness_thread() {
             }
         }
     }
-    assert_no_violations("this would delay heartbeats (docs/design/control-plane.md#the-liveness-thread)", broken);
+    assert_no_violations(
+        "this would delay heartbeats (docs/design/control-plane.md#the-liveness-thread)",
+        broken,
+    );
 }
 
 #[test]
