@@ -353,7 +353,9 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
     };
     assert!(run("Not allowed", &file).expect_err("a bad name").contains("is not a valid user name"));
     assert!(
-        run("admin", &cluster.dir(1).join("holdfast.toml")).expect_err("no key").contains("not a public key")
+        run("admin", &cluster.dir(1).join("holdfast.toml"))
+            .expect_err("no key")
+            .contains("does not begin with the type of a public key")
     );
     run("admin", &file).expect("a machine");
 
