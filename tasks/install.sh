@@ -3,7 +3,7 @@
 # Each function skips what is there already. No package gets to start or enable a service.
 
 readonly DENY_VERSION=0.22.3 NEXTEST_VERSION=0.9.155 NODE_VERSION=26
-readonly BUILD_PACKAGES="gcc libc6-dev libcrypt-dev pkg-config ca-certificates curl git"
+readonly BUILD_PACKAGES="gcc libc6-dev libcrypt-dev libssl-dev pkg-config ca-certificates curl git"
 readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fio"
 readonly VM_PACKAGES="qemu-system-x86 ovmf swtpm syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program

@@ -1,22 +1,20 @@
 //! A repository on a server that speaks restic's REST protocol.
 //!
-//! Each request runs curl(1), which knows this host's proxies and certificate authorities. The login and the body
-//! reach it in anonymous files: a command line is public, and a pipe would cut the body short if this process died.
+//! Requests share their connections. The host's own certificate authorities and proxies apply.
 
-use std::fs::File;
-use std::io::{self, Write};
-use std::os::fd::AsRawFd;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::env;
+use std::io::{self, Read};
+use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use holdfast_backup_core::{Error, ErrorKind, Result, Target};
 use holdfast_types::text::quote_server;
-use http::{Method, StatusCode};
+use http::{Method, Request, StatusCode, header};
 use rustic_core::Id;
-use rustix::fs::{MemfdFlags, memfd_create};
 use serde::Deserialize;
+use ureq::tls::{RootCerts, TlsConfig, TlsProvider};
+use ureq::{Agent, Proxy, SendBody};
 
 use crate::transport::{Kind, Transport};
 
@@ -25,40 +23,50 @@ pub(crate) const MEDIA_TYPE: &str = "application/vnd.x.restic.rest.v2";
 /// Pauses before the repeats of a failed request.
 pub(crate) const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
 const CREDENTIALS: [&str; 2] = ["rest-user", "rest-password"];
-const STATUS_DIGITS: usize = 3;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time without a byte in either direction after which a request fails.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 pub(crate) struct Rest {
     url: String,
-    /// The options of all requests. Curl inherits the file.
-    options: File,
+    agent: Agent,
+    /// The value of the header `Authorization`.
+    login: Option<String>,
+    bytes_per_second: Option<u64>,
     /// The texts that an error must not repeat from a server's answer.
     secrets: Vec<String>,
 }
 
 impl Rest {
     pub(crate) fn new(target: &Target, url: String) -> Result<Self> {
-        let mut options = format!("header = \"Accept: {MEDIA_TYPE}\"\nheader = \"Expect:\"\n");
-        options += "connect-timeout = 15\nspeed-time = 120\nwrite-out = \"%{http_code}\"\n";
-        options.extend(target.options.bytes_per_second.map(|rate| format!("limit-rate = {rate}\n")));
         let credential = |name| target.credentials.get(name).filter(|text| !text.contains(char::is_control));
-        let mut secrets = Vec::new();
-        match (CREDENTIALS.map(credential), target.credentials.len()) {
-            (_, 0) => {}
+        let (login, secrets) = match (CREDENTIALS.map(credential), target.credentials.len()) {
+            (_, 0) => (None, Vec::new()),
             ([Some(user), Some(password)], 2) => {
-                secrets = vec![password.clone(), BASE64_STANDARD.encode(format!("{user}:{password}"))];
-                let login = format!("{user}:{password}").replace('\\', "\\\\").replace('"', "\\\"");
-                options += &format!("user = \"{login}\"\n");
+                let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
+                (Some(format!("Basic {encoded}")), vec![password.clone(), encoded])
             }
             _ => {
                 let names = CREDENTIALS.join(" and ");
                 let message = format!("rest:{url} takes no credentials, or {names} with one line each");
                 return Err(Error::new(ErrorKind::Invalid, message));
             }
-        }
-        let options = anonymous_file(&[options.into()], MemfdFlags::empty()).map_err(|cause| {
-            Error::new(ErrorKind::Storage, format!("cannot prepare curl for rest:{url}: {cause}"))
-        })?;
-        Ok(Self { url, options, secrets })
+        };
+
+        let tls =
+            TlsConfig::builder().provider(TlsProvider::NativeTls).root_certs(RootCerts::PlatformVerifier);
+        let config = Agent::config_builder()
+            .tls_config(tls.build())
+            .proxy(proxy_for(&url))
+            .accept(MEDIA_TYPE)
+            .http_status_as_error(false)
+            // A redirect could lead to an address that was never checked.
+            .max_redirects(0)
+            .timeout_connect(Some(CONNECT_TIMEOUT))
+            .timeout_per_read(Some(IDLE_TIMEOUT))
+            .timeout_per_write(Some(IDLE_TIMEOUT));
+        let bytes_per_second = target.options.bytes_per_second;
+        Ok(Self { url, agent: config.build().into(), login, bytes_per_second, secrets })
     }
 
     /// Sends a request, and repeats it unless the server has refused it. Returns `None` for "not found".
@@ -105,39 +113,40 @@ impl Rest {
         self.call(method, path, range, body)?.ok_or_else(|| self.failure(method, path, "not found"))
     }
 
-    /// Sends one HTTP request with curl, and returns the status and the body. `range` is an offset and a length.
+    /// Sends one HTTP request, and returns the status and the body. `range` is an offset and a length.
     fn exchange(
         &self,
         method: &Method,
         path: &str,
         range: Option<(u32, u32)>,
         body: &[Bytes],
-    ) -> io::Result<(StatusCode, Bytes)> {
-        let mut curl = Command::new("curl");
-        // `-q` ignores `.curlrc`, and must come first. `-gsS` turns off URL patterns and the progress meter, but keeps
-        // errors. `-K` reads further options from an inherited file.
-        curl.args([
-            "-q",
-            "-gsS",
-            "-X",
-            method.as_str(),
-            "-K",
-            &format!("/proc/self/fd/{}", self.options.as_raw_fd()),
-        ]);
-        curl.arg(format!("{}/{path}", self.url)).stdin(Stdio::null());
+    ) -> std::result::Result<(StatusCode, Bytes), ureq::Error> {
+        let mut request = Request::builder().method(method).uri(format!("{}/{path}", self.url));
+        if let Some(login) = &self.login {
+            request = request.header(header::AUTHORIZATION, login);
+        }
         if let Some((offset, length)) = range {
-            curl.args([
-                "-r",
-                &format!("{offset}-{}", (u64::from(offset) + u64::from(length)).saturating_sub(1)),
-            ]);
+            let last = (u64::from(offset) + u64::from(length)).saturating_sub(1);
+            request = request.header(header::RANGE, format!("bytes={offset}-{last}"));
         }
 
-        // `-T` uploads the body from an anonymous file, which is curl's standard input.
-        if !body.is_empty() {
-            curl.args(["-T", "/proc/self/fd/0"]).stdin(anonymous_file(body, MemfdFlags::CLOEXEC)?);
-        }
+        let response = if method == Method::POST {
+            // With the length, the server refuses a body that was cut short.
+            let content = Bytes::from(body.concat());
+            let request = request.header(header::CONTENT_LENGTH, content.len());
+            self.agent.run(request.body(SendBody::from_reader(&mut self.paced(content.reader())))?)?
+        } else {
+            self.agent.run(request.body(())?)?
+        };
 
-        run_curl(&mut curl)
+        let status = response.status();
+        let mut answer = Vec::new();
+        self.paced(response.into_body().into_reader()).read_to_end(&mut answer)?;
+        Ok((status, answer.into()))
+    }
+
+    fn paced<R>(&self, body: R) -> Paced<R> {
+        Paced { body, bytes_per_second: self.bytes_per_second, next_read: Instant::now() }
     }
 
     fn failure(&self, method: &Method, path: &str, cause: &str) -> Error {
@@ -232,28 +241,38 @@ pub(crate) fn parse_list(location: &str, body: &[u8]) -> Result<Vec<(Id, u32)>> 
     Ok(entries.into_iter().flatten().filter_map(file).collect())
 }
 
-/// Runs curl, whose options must make it append the HTTP status to the body. Returns both.
-pub(crate) fn run_curl(curl: &mut Command) -> io::Result<(StatusCode, Bytes)> {
-    let mut output =
-        curl.output().map_err(|cause| io::Error::other(format!("cannot start curl: {cause}")))?;
-    if !output.status.success() {
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        return Err(io::Error::other(complaint.lines().next().unwrap_or("curl was killed")));
-    }
-
-    let status = output.stdout.split_off(output.stdout.len().saturating_sub(STATUS_DIGITS));
-    Ok((StatusCode::from_bytes(&status).map_err(io::Error::other)?, output.stdout.into()))
+/// Returns the proxy that the environment names for the URL's scheme. The library alone would take that of any scheme.
+fn proxy_for(url: &str) -> Option<Proxy> {
+    let scheme = url.split(':').next()?;
+    let names = [format!("{scheme}_proxy"), "all_proxy".into()];
+    let is_set = |name: &String| env::var_os(name).or_else(|| env::var_os(name.to_uppercase())).is_some();
+    Proxy::try_from_env().filter(|_| names.iter().any(is_set))
 }
 
-pub(crate) fn anonymous_file(content: &[Bytes], flags: MemfdFlags) -> io::Result<File> {
-    let mut file = File::from(memfd_create("curl", flags)?);
-    content.iter().try_for_each(|piece| file.write_all(piece)).map(|()| file)
+/// A body that flows no faster than a limit, so that a large file does not fill the line for a while.
+struct Paced<R> {
+    body: R,
+    bytes_per_second: Option<u64>,
+    next_read: Instant,
+}
+
+impl<R: Read> Read for Paced<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Some(rate) = self.bytes_per_second else { return self.body.read(buffer) };
+        std::thread::sleep(self.next_read.saturating_duration_since(Instant::now()));
+
+        let began = Instant::now();
+        let length = buffer.len().min(rate as usize);
+        let count = self.body.read(&mut buffer[..length])?;
+        self.next_read = began + Duration::from_secs_f64(count as f64 / rate as f64);
+        Ok(count)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::{BufRead, BufReader};
+    use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
 
     #[test]
@@ -263,7 +282,7 @@ mod tests {
         std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             let mut head = BufReader::new(&stream).lines().map_while(io::Result::ok);
-            let login = head.find(|line| line.starts_with("Authorization")).unwrap();
+            let login = head.find(|line| line.starts_with("authorization")).unwrap();
             head.find(String::is_empty);
             write!(stream, "HTTP/1.0 403 No\r\n\r\nQuota used up\n{login}").unwrap();
         });
@@ -279,6 +298,6 @@ mod tests {
         };
         let rest = Rest::new(&target, url).unwrap();
         let message = rest.create().unwrap_err().message;
-        assert!(message.contains("403 Forbidden: Quota used up Authorization: Basic (hidden);"), "{message}");
+        assert!(message.contains("403 Forbidden: Quota used up authorization: Basic (hidden);"), "{message}");
     }
 }

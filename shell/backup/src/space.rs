@@ -23,6 +23,10 @@ const FILLER_BYTES_MAX: u64 = 16 << 20;
 const PLAN_ATTEMPTS: usize = 8;
 const CENTURY_SECONDS: u64 = 100 * 365 * 24 * 3600;
 
+fn backups_kept_arriving() -> Error {
+    Error::new(ErrorKind::Locked, "backups kept arriving while the pruning was planned; try again later")
+}
+
 impl Repository {
     /// Adapts the reserve to the repository's size, and returns the bytes that both use.
     pub fn measure(&self) -> std::result::Result<u64, Error> {
@@ -45,7 +49,7 @@ impl Repository {
     /// Other hosts may back up meanwhile. It may use up the reserve, which [`Self::measure`] restores.
     pub fn prune(&self) -> std::result::Result<(), Error> {
         let keep = Span::new().seconds(self.settings.keep_unused.as_secs().min(CENTURY_SECONDS) as i64);
-        let options = || PruneOptions::default().keep_pack(keep).keep_delete(keep);
+        let options = || PruneOptions::default().keep_pack(keep).keep_marked(keep);
         let prune = |options| self.prune_once(Access::Prune, self.settings.keep_checkpoints, &options);
         match prune(options()) {
             Err(error) if self.may_be_full(&error) => {
@@ -108,7 +112,17 @@ impl Repository {
             let known = all.readable.iter().map(|snapshot| *snapshot.id).collect();
             self.discard_damage(all)?;
             let repository = self.opened()?;
-            let plan = self.plan_pruning(known, || self.explain(repository.prune_plan(options)))?;
+            let plan = self.plan_pruning(known, || {
+                let plan = self.explain(repository.prune_plan(options))?;
+                if plan.stats.packs_to_delete.recover == 0 || options.instant_delete {
+                    return Ok(plan);
+                }
+
+                // A backup that has just ended needs marked packs. Rustic would move them to a list that neither restic
+                // nor Holdfast reads. The survey returns them to the index instead.
+                self.discard_damage(self.snapshots_to_change()?.complete()?)?;
+                Err(backups_kept_arriving())
+            })?;
             self.explain(repository.prune(options, plan))
         };
         self.operation_on_copies(|| self.locked(access, prune))
@@ -134,10 +148,7 @@ impl Repository {
             }
             known = listed;
         }
-        Err(Error::new(
-            ErrorKind::Locked,
-            "backups kept arriving while the pruning was planned; try again later",
-        ))
+        Err(backups_kept_arriving())
     }
 
     fn fill_reserve(&self, wanted: u64) -> Result<()> {

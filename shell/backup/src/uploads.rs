@@ -5,6 +5,8 @@
 //! every upload without a start time, which SeaweedFS never sends. Rclone therefore only lists, and curl(1) aborts.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Write};
 use std::process::Command;
 use std::time::Duration;
 
@@ -13,10 +15,9 @@ use http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustic_core::jiff::Timestamp;
 use rustic_core::{ALL_FILE_TYPES, Id};
-use rustix::fs::MemfdFlags;
+use rustix::fs::{MemfdFlags, memfd_create};
 use serde::Deserialize;
 
-use crate::rest::{anonymous_file, run_curl};
 use crate::transport::Kind;
 
 /// The region that rclone signs for if the target names none.
@@ -117,14 +118,12 @@ impl Uploads {
         let key = Vec::from_iter(upload.key.split('/').map(encode)).join("/");
         let url = format!("{}/{key}?uploadId={}", self.bucket_url, encode(&upload.upload_id));
 
-        // A command line is public, so curl reads the secret key from its standard input.
-        let options = anonymous_file(&[self.options.clone().into()], MemfdFlags::CLOEXEC);
         let mut curl = Command::new("curl");
         curl.args(["-q", "-gsS", "-X", method.as_str(), "-K", "/proc/self/fd/0", "-w", "%{http_code}"]);
         curl.args(["--connect-timeout", "15", "--max-time", "120"]);
         curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", &url]);
 
-        match options.and_then(|options| run_curl(curl.stdin(options))) {
+        match run_curl(&mut curl, &self.options) {
             Ok((status, body)) if status.is_success() => Ok(Some(String::from_utf8_lossy(&body).into())),
             Ok((StatusCode::NOT_FOUND, _)) => Ok(None),
             Ok((status, body)) => {
@@ -133,6 +132,24 @@ impl Uploads {
             Err(cause) => Err(format!("{method} {} failed: {cause}", upload.key)),
         }
     }
+}
+
+/// Runs curl, which must append the HTTP status to the body, and returns both. A command line is public, so curl reads
+/// the `options` with the secret key from its standard input.
+fn run_curl(curl: &mut Command, options: &str) -> io::Result<(StatusCode, Vec<u8>)> {
+    const STATUS_DIGITS: usize = 3;
+    let mut input = File::from(memfd_create("curl", MemfdFlags::CLOEXEC)?);
+    input.write_all(options.as_bytes())?;
+
+    let output = curl.stdin(input).output();
+    let mut output = output.map_err(|cause| io::Error::other(format!("cannot start curl: {cause}")))?;
+    if !output.status.success() {
+        let complaint = String::from_utf8_lossy(&output.stderr);
+        return Err(io::Error::other(complaint.lines().next().unwrap_or("curl was killed")));
+    }
+
+    let status = output.stdout.split_off(output.stdout.len().saturating_sub(STATUS_DIGITS));
+    Ok((StatusCode::from_bytes(&status).map_err(io::Error::other)?, output.stdout))
 }
 
 /// Returns the code in an error of S3, such as ` (AccessDenied)`. The rest of the answer may repeat the request's credentials.

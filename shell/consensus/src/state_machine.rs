@@ -97,6 +97,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             (state, replies)
         })
         .await;
+        self.writer.note_format(state.map.format);
         self.state = state;
         Ok(replies)
     }

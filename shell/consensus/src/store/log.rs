@@ -1,6 +1,6 @@
 //! Implements openraft's log storage with an in-memory log and the writer thread.
 
-use super::writer::{Loaded, Writer};
+use super::{Loaded, Writer};
 use crate::codec;
 use crate::raft_types::{Entry, LogId, StorageError, TypeConfig, Vote, entry_format};
 use crate::wire::MAX_COMMAND_BYTES;

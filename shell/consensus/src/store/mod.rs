@@ -4,17 +4,20 @@
 //! The unpurged log, which snapshots keep short, is also held in memory. Reads therefore never wait for the
 //! disk, and an entry is readable before it is flushed, as openraft requires.
 
+mod content;
+mod database;
 mod log;
 mod monitor;
 mod pair;
 mod rewrite;
 mod writer;
 
+pub(crate) use content::{Loaded, StoredSnapshot};
 pub(crate) use log::LogStore;
 pub(crate) use monitor::{SLOW_WRITE, WriteMonitor};
 pub(crate) use pair::{Pair, open, put_both_aside};
 pub(crate) use rewrite::{Rewritten, rewrite};
-pub(crate) use writer::{Loaded, StoredSnapshot, Writer};
+pub(crate) use writer::Writer;
 
 use holdfast_types::HostId;
 use std::path::PathBuf;

@@ -2,14 +2,12 @@
 //! operator's mistake can be undone.
 
 use super::StoreError;
+use super::content::{COMMITTED, GENERATION, NUMBER, PURGED, SNAPSHOT, StoredSnapshot, VOTE};
+use super::database::{self, Change, Failure};
 use super::pair::{FILE, Pair, open};
-use super::writer::{
-    COMMITTED, Failure, LOG, META, PURGED, SNAPSHOT, StoredSnapshot, VOTE, number_in, open_error, put_number,
-};
 use crate::raft_types::LogId;
 use crate::{codec, recover::GroupGeneration};
 use holdfast_types::HostId;
-use redb::Database;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -33,6 +31,7 @@ pub(crate) enum Rewritten {
 
 /// Replaces the database's content with `state`. Returns the path of the backup.
 pub(crate) fn rewrite(dir: &Path, pair: Pair, host: HostId, state: Rewritten) -> Result<PathBuf, StoreError> {
+    let number = pair.number + 1;
     drop(pair);
     let path = &dir.join(FILE);
     let generation = match &state {
@@ -41,11 +40,9 @@ pub(crate) fn rewrite(dir: &Path, pair: Pair, host: HostId, state: Rewritten) ->
     let io = |source| StoreError::Io { path: path.into(), source };
     let kept = path.with_file_name(format!("{FILE}.before-{:016x}", generation.0));
     copy(path, &kept).map_err(io)?;
-    let database = Database::open(path).map_err(|e| open_error(path, e))?;
     let bad = |what: String| StoreError::Corrupt { path: path.into(), what };
     let rows = rows(state).map_err(|e| bad(e.to_string()))?;
-    write(&database, rows).map_err(|e| e.at(path))?;
-    drop(database);
+    write(path, &rows, number).map_err(|e| e.at(path))?;
     // Reopen the database to verify the result and to update the mirror file.
     open(dir, host).map(|_| kept)
 }
@@ -122,7 +119,6 @@ fn parent_dir(path: &Path) -> &Path {
 type Rows = Vec<(&'static str, Option<Vec<u8>>)>;
 
 fn rows(state: Rewritten) -> Result<Rows, codec::CodecError> {
-    use super::writer::GENERATION;
     Ok(match state {
         Rewritten::Alone { last, snapshot, generation } => vec![
             (SNAPSHOT, Some(snapshot.encode()?)),
@@ -140,20 +136,13 @@ fn rows(state: Rewritten) -> Result<Rows, codec::CodecError> {
     })
 }
 
-fn write(database: &Database, rows: Rows) -> Result<(), Failure> {
-    let transaction = database.begin_write()?;
-    {
-        transaction.open_table(LOG)?.retain(|_, _| false)?;
-        let mut meta = transaction.open_table(META)?;
-        let number = number_in(&meta)? + 1;
-        put_number(&mut meta, number)?;
-        for (key, value) in rows {
-            match value {
-                Some(value) => drop(meta.insert(key, value.as_slice())?),
-                None => drop(meta.remove(key)?),
-            }
-        }
-    }
-    transaction.commit()?;
-    Ok(())
+/// Empties the log and sets the rows, in the transaction `number`.
+fn write(path: &Path, rows: &Rows, number: u64) -> Result<(), Failure> {
+    let number = number.to_le_bytes();
+    let mut changes = vec![Change::RemoveEntries(0..=u64::MAX), Change::Put(NUMBER, &number)];
+    changes.extend(rows.iter().map(|(key, value)| match value {
+        Some(value) => Change::Put(key, value),
+        None => Change::Remove(key),
+    }));
+    database::open(path)?.commit(&changes, true)
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::raft_types::{Entry, LogId, SnapshotMeta, StorageError, TypeConfig, Vote};
 use crate::state_machine::StateMachine;
-use holdfast_cluster::{Command, PoolCommand};
+use holdfast_cluster::{Command, Format, PoolCommand};
 use openraft::storage::RaftLogStorage;
 use openraft::testing::{StoreBuilder, Suite};
 use openraft::{EntryPayload, RaftLogReader};
@@ -63,17 +63,15 @@ fn put(dir: &TempDir, key: &str, value: &[u8]) {
 }
 
 fn put_in(dir: &TempDir, file: &str, key: &str, value: &[u8]) {
+    let path = dir.path().join(file);
     let database = loop {
-        match redb::Database::open(dir.path().join(file)) {
-            Ok(database) => break database,
-            Err(redb::DatabaseError::DatabaseAlreadyOpen) => std::thread::yield_now(),
-            Err(e) => panic!("{e}"),
+        match database::open(&path) {
+            Err(database::Failure::InUse) => std::thread::yield_now(),
+            opened => break opened.map_err(|failure| failure.at(&path)).expect("it opens"),
         }
     };
-    let table: redb::TableDefinition<&str, &[u8]> = redb::TableDefinition::new("meta");
-    let transaction = database.begin_write().expect("it can be written");
-    transaction.open_table(table).expect("the table").insert(key, value).expect("inserted");
-    transaction.commit().expect("committed");
+    let committed = database.commit(&[database::Change::Put(key, value)], true);
+    committed.map_err(|failure| failure.at(&path)).expect("it is committed");
 }
 
 #[test]
@@ -146,12 +144,52 @@ fn voted() -> TempDir {
 }
 
 fn vote(dir: &TempDir, term: u64) {
+    vote_in(Format::KNOWN, dir, term);
+}
+
+fn vote_in(format: Format, dir: &TempDir, term: u64) {
     let (writer, ..) = writer(dir, 1).expect("the database opens");
+    writer.note_format(format);
     let vote = crate::codec::encode(&Vote::new(term, 1)).expect("it can be written");
     futures::executor::block_on(writer.put_vote(vote)).expect("it is written");
     drop(writer);
     // Wait for the writer thread to close the files. It closes the main file last.
-    std::fs::File::open(dir.path().join(FILES[0])).and_then(|f| f.lock()).expect("it can be waited for");
+    while matches!(database::open(&dir.path().join(FILES[0])), Err(database::Failure::InUse)) {
+        std::thread::yield_now();
+    }
+}
+
+#[test]
+fn the_files_stay_with_the_earlier_library_until_the_upgrade_is_confirmed() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let marker = dir.path().join(database::UPGRADED);
+    vote_in(Format::V0_2, &dir, 3);
+    assert!(!marker.exists());
+    drop(redb_2::Database::open(dir.path().join(FILES[1])).expect("a downgraded host opens it"));
+
+    vote_in(Format::V0_3, &dir, 4);
+    assert!(marker.exists());
+    let (held, loaded, mended) = writer(&dir, 1).expect("it opens");
+    assert_eq!((loaded.vote, mended), (Some(Vote::new(4, 1)), None));
+    let second = Writer::open(dir.path(), HostId(1)).err();
+    assert!(matches!(second, Some(StoreError::InUse { .. })), "{second:?}");
+    drop(held);
+}
+
+/// An operator may restore `control.redb` alone.
+#[test]
+fn an_upgraded_file_opens_without_its_neighbours() {
+    let dir = voted();
+    let (thread, ..) = writer(&dir, 1).expect("it opens");
+    let entry = |n| Entry { log_id: log_id(n), payload: EntryPayload::Blank };
+    let rows = (0..2000).map(|n| (n, crate::codec::encode(&entry(n)).expect("it can be written")));
+    futures::executor::block_on(thread.append_and_wait(rows.collect())).expect("it is written");
+
+    let restored = tempfile::tempdir().expect("a temporary directory");
+    std::fs::copy(dir.path().join(FILES[0]), restored.path().join(FILES[0])).expect("a copy");
+    vote(&restored, 4);
+    let (_, loaded, mended) = writer(&restored, 1).expect("it opens");
+    assert_eq!((loaded.vote, loaded.log.len(), mended), (Some(Vote::new(4, 1)), 2000, None));
 }
 
 fn cut(path: &Path) {

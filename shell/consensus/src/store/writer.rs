@@ -10,78 +10,32 @@
 //! After a failed write or flush, the kernel may have marked unwritten pages as clean. Both files are
 //! therefore rewritten before the retry.
 
+use super::content::{COMMITTED, GENERATION, Loaded, NUMBER, PURGED, SNAPSHOT, VOTE};
+use super::database::{Change, Database, Failure};
 use super::monitor::WriteMonitor;
 use super::pair::{Pair, for_both, open, reopen_after_failure};
 use super::{DatabaseDamage, StoreError};
-use crate::raft_types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
-use crate::{codec, recover::GroupGeneration};
+use crate::codec;
+use crate::raft_types::{LogId, TypeConfig};
 use holdfast_cluster::Format;
 use holdfast_types::HostId;
 use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
-use redb::{Database, Durability, ReadableTable, Table, TableDefinition};
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-pub(super) const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
-pub(super) const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
-const IDENTITY: &str = "identity";
-pub(super) const VOTE: &str = "vote";
-pub(super) const COMMITTED: &str = "committed";
-pub(super) const PURGED: &str = "purged";
-pub(super) const SNAPSHOT: &str = "snapshot";
-pub(super) const GENERATION: &str = "generation";
-/// Key of the last transaction's sequence number, which shows which of the two files is newer.
-const NUMBER: &str = "number";
-/// Version of the table layout. The stored values are versioned separately (codec.rs).
-const LAYOUT_VERSION: u32 = 2;
 /// Capacity of the job queue. A small queue suffices, because openraft waits for each flush before it submits
 /// more writes.
 const QUEUE: usize = 64;
 
 /// Delay before retrying a failed write.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-
-/// The stored form of a snapshot.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct StoredSnapshot {
-    pub(crate) meta: SnapshotMeta,
-    pub(crate) data: Vec<u8>,
-}
-
-impl StoredSnapshot {
-    /// Encodes the snapshot with the same version byte as the map inside it.
-    pub(crate) fn encode(&self) -> Result<Vec<u8>, codec::CodecError> {
-        codec::encode_around(&self.data, self)
-    }
-}
-
-/// The content of the database at the time it was opened.
-#[derive(Debug, Default)]
-pub(crate) struct Loaded {
-    pub(crate) vote: Option<Vote>,
-    pub(crate) committed: Option<LogId>,
-    pub(crate) purged: Option<LogId>,
-    pub(crate) log: BTreeMap<u64, Entry>,
-    pub(crate) snapshot: Option<StoredSnapshot>,
-    /// The generation of this host's Raft group. `None` means that the host joins the first group that
-    /// contacts it.
-    pub(crate) generation: Option<GroupGeneration>,
-}
-
-impl Loaded {
-    /// Returns true if the database has never held a vote, log entry or snapshot.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.vote.is_none() && self.snapshot.is_none() && self.log.is_empty() && self.purged.is_none()
-    }
-}
 
 /// The party to notify when a job completes.
 enum JobCallback {
@@ -116,6 +70,7 @@ pub(crate) struct Writer {
     progress: WriteMonitor,
     /// The last log entry covered by the newest snapshot submitted to the thread.
     snapshot: Arc<Mutex<Option<LogId>>>,
+    may_upgrade: Arc<AtomicBool>,
 }
 
 impl Writer {
@@ -128,16 +83,17 @@ impl Writer {
         let path = dir.to_owned();
         let (jobs, queue) = sync_channel(QUEUE);
         let (ready, opened) = sync_channel(1);
-        let thread_dir = dir.to_owned();
         let progress = WriteMonitor::default();
         let thread_progress = progress.clone();
+        let may_upgrade = Arc::<AtomicBool>::default();
+        let mut files = Files { dir: dir.to_owned(), host, pair: None, may_upgrade: may_upgrade.clone() };
 
         let thread = std::thread::Builder::new().name("control-db".into());
-        let spawned = thread.spawn(move || match open(&thread_dir, host) {
+        let spawned = thread.spawn(move || match open(&files.dir, host) {
             Ok(opened) => {
                 if ready.send(Ok((opened.loaded, opened.repaired))).is_ok() {
-                    let database = Files { dir: thread_dir, host, pair: Some(opened.pair) };
-                    run(database, &queue, &thread_progress);
+                    files.pair = Some(opened.pair);
+                    run(files, &queue, &thread_progress);
                 }
             }
             Err(error) => {
@@ -152,7 +108,12 @@ impl Writer {
         // redb panics, which it does on some kinds of damage.
         let (loaded, mended) = opened.recv().unwrap_or_else(|_| Err(gave_up()))?;
         let last = loaded.snapshot.as_ref().and_then(|snapshot| snapshot.meta.last_log_id);
-        Ok((Writer { jobs, progress, snapshot: Arc::new(Mutex::new(last)) }, loaded, mended))
+        Ok((Writer { jobs, progress, snapshot: Arc::new(Mutex::new(last)), may_upgrade }, loaded, mended))
+    }
+
+    /// Tells the thread the cluster's format. Once no host can be downgraded, its next write upgrades the files.
+    pub(crate) fn note_format(&self, format: Format) {
+        self.may_upgrade.fetch_or(format >= Format::V0_3, Relaxed);
     }
 
     pub(crate) fn monitor(&self) -> WriteMonitor {
@@ -274,6 +235,7 @@ struct Files {
     host: HostId,
     /// The open files. `None` after a failure, until they are reopened.
     pair: Option<Pair>,
+    may_upgrade: Arc<AtomicBool>,
 }
 
 fn run(mut files: Files, queue: &Receiver<Job>, progress: &WriteMonitor) {
@@ -337,11 +299,15 @@ fn try_write(files: &mut Files, jobs: &[Job]) -> Result<(), StoreError> {
     let dir = &files.dir;
     let host = files.host;
     let pair = files.pair.take();
+    let may_upgrade = files.may_upgrade.load(Relaxed);
     // Treat a panic as a failed write, because redb panics on some kinds of damage. Move `pair` into the
     // closure, so that a panic closes the files during unwinding. If they were closed later, redb would write
     // on close and block on the interrupted transaction.
     let written = catch_unwind(AssertUnwindSafe(move || {
         let mut pair = pair.map_or_else(|| reopen_after_failure(dir, host), Ok)?;
+        if may_upgrade {
+            pair = pair.upgraded(dir, host)?;
+        }
         commit_to_both(&mut pair, jobs).map_err(|failure| failure.at(dir))?;
         Ok(pair)
     }));
@@ -350,247 +316,46 @@ fn try_write(files: &mut Files, jobs: &[Job]) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// A redb error, boxed because it is large.
-pub(super) struct Failure(pub(super) Box<redb::Error>);
-
-impl Failure {
-    /// Converts to a `StoreError` for `path`. An operating system error does not imply that the file is
-    /// corrupt.
-    pub(super) fn at(self, path: &Path) -> StoreError {
-        let path = PathBuf::from(path);
-        match *self.0 {
-            redb::Error::Io(source) if source.kind() != io::ErrorKind::InvalidData => {
-                StoreError::Io { path, source }
-            }
-            other => StoreError::Corrupt { path, what: other.to_string() },
-        }
-    }
-}
-
-impl<E: Into<redb::Error>> From<E> for Failure {
-    fn from(e: E) -> Self {
-        Failure(Box::new(e.into()))
-    }
-}
-
 /// Returns true if the batch must be flushed, because a job has a waiter or requests a flush.
 fn needs_flush(jobs: &[Job]) -> bool {
     jobs.iter().any(|j| !matches!(j.done, JobCallback::Nobody) || matches!(j.change, WriteOp::Flush))
 }
 
-/// Commits the jobs to both files in parallel.
+/// Commits the jobs to both files in parallel, in one transaction each.
 fn commit_to_both(pair: &mut Pair, jobs: &[Job]) -> Result<(), Failure> {
     // A file may lack a transaction that was not flushed, and needs no repair for that.
-    pair.number += u64::from(needs_flush(jobs));
-    for_both(&pair.main, &pair.copy, |database| commit(database, jobs, pair.number)).map(drop)
+    let flushes = needs_flush(jobs);
+    pair.number += u64::from(flushes);
+    let number = pair.number.to_le_bytes();
+
+    let commit = |database: &(dyn Database + 'static)| {
+        let mut changes = changes_of(jobs);
+        changes.push(Change::Put(NUMBER, &number));
+        database.commit(&changes, flushes)
+    };
+    for_both(&*pair.main, &*pair.copy, commit).map(drop)
 }
 
-/// Writes the changes of all `jobs` in one transaction, and records `number` as that transaction's number.
-fn commit(database: &Database, jobs: &[Job], number: u64) -> Result<(), Failure> {
-    let mut transaction = database.begin_write()?;
-    if !needs_flush(jobs) {
-        transaction.set_durability(Durability::None);
-    }
-
-    // The tables must be closed before the commit.
-    {
-        let mut log = transaction.open_table(LOG)?;
-        let mut meta = transaction.open_table(META)?;
-        for job in jobs {
-            match &job.change {
-                WriteOp::Append(entries) => {
-                    for (index, bytes) in entries {
-                        log.insert(index, bytes.as_slice())?;
-                    }
-                }
-                WriteOp::Put(key, bytes) => {
-                    meta.insert(*key, bytes.as_slice())?;
-                }
-                WriteOp::Flush => {}
-                WriteOp::Truncate(from) => log.retain_in(*from.., |_, _| false)?,
-                WriteOp::Purge(upto, purged, snapshot) => {
-                    log.retain_in(..=*upto, |_, _| false)?;
-                    meta.insert(PURGED, purged.as_slice())?;
-                    if let Some(snapshot) = snapshot {
-                        meta.insert(SNAPSHOT, snapshot.as_slice())?;
-                    }
-                }
-                #[cfg(test)]
-                WriteOp::Panic(left) => {
-                    use std::sync::atomic::Ordering::Relaxed;
-                    let is_left = left.try_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok();
-                    assert!(!is_left, "the library gives up");
-                }
+fn changes_of(jobs: &[Job]) -> Vec<Change<'_>> {
+    let mut changes = Vec::new();
+    for job in jobs {
+        match &job.change {
+            WriteOp::Append(entries) => {
+                changes.extend(entries.iter().map(|(index, bytes)| Change::Append(*index, bytes)))
+            }
+            WriteOp::Put(key, bytes) => changes.push(Change::Put(key, bytes)),
+            WriteOp::Flush => {}
+            WriteOp::Truncate(from) => changes.push(Change::RemoveEntries(*from..=u64::MAX)),
+            WriteOp::Purge(upto, purged, snapshot) => {
+                changes.extend([Change::RemoveEntries(0..=*upto), Change::Put(PURGED, purged)]);
+                changes.extend(snapshot.as_ref().map(|snapshot| Change::Put(SNAPSHOT, snapshot)));
+            }
+            #[cfg(test)]
+            WriteOp::Panic(left) => {
+                let is_left = left.try_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok();
+                assert!(!is_left, "the library gives up");
             }
         }
-        put_number(&mut meta, number)?;
     }
-
-    transaction.commit()?;
-    Ok(())
-}
-
-/// Returns the last transaction's sequence number. Returns zero if none is stored, as in a new database.
-pub(super) fn number_in(meta: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<u64, Failure> {
-    let found = meta.get(NUMBER)?.map(|v| v.value().first_chunk::<8>().copied().unwrap_or_default());
-    Ok(found.map_or(0, u64::from_le_bytes))
-}
-
-pub(super) fn put_number(
-    meta: &mut Table<'_, &'static str, &'static [u8]>,
-    number: u64,
-) -> Result<(), Failure> {
-    meta.insert(NUMBER, number.to_le_bytes().as_slice())?;
-    Ok(())
-}
-
-/// An open database file and its content.
-pub(super) struct LoadedFile {
-    pub(super) database: Database,
-    /// Sequence number of the file's last transaction.
-    pub(super) number: u64,
-    pub(super) loaded: Loaded,
-}
-
-/// Opens or creates one database file, and reads all of it.
-pub(super) fn read_file(path: &Path, host: HostId) -> Result<LoadedFile, StoreError> {
-    let database =
-        Database::builder().create_with_file_format_v3(true).create(path).map_err(|e| open_error(path, e))?;
-    check_identity(&database, path, host)?;
-
-    let (number, loaded) = read_all(&database).map_err(|error| match error {
-        ReadError::Database(error) => Failure(error).at(path),
-        ReadError::Codec { what, source } => match source {
-            codec::CodecError::Version { found } => StoreError::UnknownVersion {
-                path: path.into(),
-                found: u32::from(found),
-                known: u32::from(Format::KNOWN.0),
-            },
-            other => StoreError::Corrupt { path: path.into(), what: format!("{what}: {other}") },
-        },
-        ReadError::Gap { after, found } => {
-            StoreError::Corrupt { path: path.into(), what: format!("the log jumps from {after} to {found}") }
-        }
-        ReadError::Purged { upto, snapshot } => {
-            let what =
-                format!("the log was purged up to {upto}, and the snapshot goes only up to {snapshot}");
-            StoreError::Corrupt { path: path.into(), what }
-        }
-    })?;
-    Ok(LoadedFile { database, number, loaded })
-}
-
-pub(super) fn open_error(path: &Path, error: redb::DatabaseError) -> StoreError {
-    match error {
-        redb::DatabaseError::DatabaseAlreadyOpen => StoreError::InUse { path: path.into() },
-        other => Failure::from(other).at(path),
-    }
-}
-
-/// Verifies the database's identity record, or writes it for a new database. The record has a fixed format:
-/// the layout version (4 bytes) and the host ID (2 bytes).
-fn check_identity(database: &Database, path: &Path, host: HostId) -> Result<(), StoreError> {
-    let bad = |what: String| StoreError::Corrupt { path: path.into(), what };
-    let Some(found) = read_identity(database).map_err(|e| e.at(path))? else {
-        return write_identity(database, host).map_err(|e| e.at(path));
-    };
-    let Some((version, rest)) = found.split_first_chunk::<4>() else {
-        return Err(bad("its identity is too short".into()));
-    };
-    let version = u32::from_le_bytes(*version);
-    if version != LAYOUT_VERSION {
-        return Err(StoreError::UnknownVersion { path: path.into(), found: version, known: LAYOUT_VERSION });
-    }
-    let owner = rest.first_chunk::<2>().map(|b| HostId(u16::from_le_bytes(*b)));
-    match owner {
-        Some(owner) if owner == host => Ok(()),
-        Some(found) => Err(StoreError::OtherHost { path: path.into(), found, expected: host }),
-        None => Err(bad("its identity is too short".into())),
-    }
-}
-
-/// Reads the identity record. Returns `None` for a new database.
-fn read_identity(database: &Database) -> Result<Option<Vec<u8>>, Failure> {
-    match database.begin_read()?.open_table(META) {
-        Ok(meta) => Ok(meta.get(IDENTITY)?.map(|v| v.value().to_vec())),
-        Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-fn write_identity(database: &Database, host: HostId) -> Result<(), Failure> {
-    let transaction = database.begin_write()?;
-    transaction.open_table(LOG)?;
-    let mut identity = LAYOUT_VERSION.to_le_bytes().to_vec();
-    identity.extend(host.0.to_le_bytes());
-    transaction.open_table(META)?.insert(IDENTITY, identity.as_slice())?;
-    transaction.commit()?;
-    Ok(())
-}
-
-enum ReadError {
-    Database(Box<redb::Error>),
-    Codec { what: String, source: codec::CodecError },
-    Gap { after: u64, found: u64 },
-    Purged { upto: u64, snapshot: u64 },
-}
-
-impl<E: Into<redb::Error>> From<E> for ReadError {
-    fn from(e: E) -> Self {
-        ReadError::Database(Box::new(e.into()))
-    }
-}
-
-/// Reads the whole Raft state, and checks that its log has no gap. Also returns the number of the last transaction.
-fn read_all(database: &Database) -> Result<(u64, Loaded), ReadError> {
-    let transaction = database.begin_read()?;
-    let meta = transaction.open_table(META)?;
-    let mut loaded = Loaded {
-        vote: read_one(&meta, VOTE)?,
-        committed: read_one(&meta, COMMITTED)?,
-        purged: read_one(&meta, PURGED)?,
-        snapshot: read_one(&meta, SNAPSHOT)?,
-        generation: read_one(&meta, GENERATION)?.map(GroupGeneration),
-        log: BTreeMap::new(),
-    };
-
-    // Report damage if the log was purged beyond the snapshot, because acknowledged entries are then missing.
-    let covered = loaded.snapshot.as_ref().and_then(|snapshot| snapshot.meta.last_log_id);
-    if let Some(purged) = loaded.purged
-        && Some(purged) > covered
-    {
-        let snapshot = covered.map_or(0, |id| id.index);
-        return Err(ReadError::Purged { upto: purged.index, snapshot });
-    }
-
-    let mut last = loaded.purged.map(|id| id.index);
-    for entry in transaction.open_table(LOG)?.iter()? {
-        let (index, bytes) = entry?;
-        let index = index.value();
-        if let Some(after) = last
-            && index != after + 1
-        {
-            return Err(ReadError::Gap { after, found: index });
-        }
-        last = Some(index);
-
-        let entry = codec::decode::<Entry>(bytes.value());
-        let entry =
-            entry.map_err(|source| ReadError::Codec { what: format!("log entry {index}"), source })?;
-        loaded.log.insert(index, entry);
-    }
-
-    // A non-empty database without a stored generation belongs to the initial group.
-    loaded.generation = loaded.generation.or((!loaded.is_empty()).then_some(GroupGeneration::default()));
-    let number = number_in(&meta).map_err(|e| ReadError::Database(e.0))?;
-    Ok((number, loaded))
-}
-
-fn read_one<T: serde::de::DeserializeOwned>(
-    meta: &impl ReadableTable<&'static str, &'static [u8]>,
-    key: &'static str,
-) -> Result<Option<T>, ReadError> {
-    let Some(value) = meta.get(key)? else { return Ok(None) };
-    let value = codec::decode(value.value());
-    value.map(Some).map_err(|source| ReadError::Codec { what: key.into(), source })
+    changes
 }
