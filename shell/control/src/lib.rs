@@ -21,9 +21,11 @@ pub mod observe;
 pub mod procedures;
 mod progress;
 pub mod rejection;
+pub mod reports;
 pub mod rpc;
 pub mod services;
 pub mod snapshots;
+pub mod states;
 pub mod system;
 pub mod tasks;
 pub mod update;
@@ -34,6 +36,7 @@ pub mod watchdog;
 
 pub use holdfast_cluster::copies_text;
 
+use holdfast_net::{Identity, pin};
 use config::{Config, DataDir, RunOptions};
 use events::Events;
 use holdfast_api::{ApiError, ErrorKind};
@@ -42,7 +45,6 @@ use holdfast_consensus::{Control, MembershipStatus, ProposeError, blocking};
 use holdfast_data::DataHandle;
 use holdfast_engine::EngineConfig;
 use holdfast_events::Exclusion;
-use holdfast_net::Identity;
 use holdfast_types::HostId;
 use rpc::peers::PeerClient;
 use std::sync::Arc;
@@ -70,6 +72,10 @@ pub struct Shared {
     pub events: Events,
     pub tasks: progress::RunningTasks,
     pub backup_program: system::programs::BackupProgram,
+    /// The incarnation of this daemon, once it has registered. Until then, the map has that of an earlier daemon.
+    pub incarnation: tokio::sync::watch::Sender<Option<holdfast_types::ProcessIncarnation>>,
+    /// True until the first start after `init` or `join` has opened all disks.
+    pub is_new: std::sync::atomic::AtomicBool,
 }
 
 impl Shared {
@@ -123,6 +129,11 @@ impl Shared {
         }
     }
 
+    /// Returns true if the task has not ended, and is assigned to this daemon.
+    pub fn executes(&self, task: &holdfast_cluster::Task) -> bool {
+        task.ended.is_none() && task.host == self.host && Some(task.run) == *self.incarnation.borrow()
+    }
+
     /// Fails with an explanation if this host is no longer a cluster member.
     pub fn check_membership(&self) -> Result<(), ApiError> {
         match exclusion(*self.control.membership_status().borrow()) {
@@ -148,4 +159,11 @@ fn exclusion(standing: MembershipStatus) -> Option<Exclusion> {
         MembershipStatus::Removed => Some(Exclusion::Removed),
         MembershipStatus::Superseded => Some(Exclusion::Superseded),
     }
+}
+
+pub fn random_u128() -> u128 {
+    let mut bytes = [0; 16];
+    pin::random(&mut bytes);
+    // Zero is reserved for an unset ID.
+    u128::from_be_bytes(bytes).max(1)
 }

@@ -1,5 +1,8 @@
 //! Lists the services that have state.
 
+use crate::{Shared, images, vms, imports};
+use crate::states::States;
+use crate::access::attempts::LoginAttempts;
 use crate::access::login_links::Links;
 use crate::callers::AcceptedTokens;
 use crate::disks::{DiskService, reports};
@@ -9,7 +12,6 @@ use crate::observe::health::Findings;
 use crate::observe::listeners::Listeners;
 use crate::observe::load::LoadMeter;
 use crate::volumes::scrub;
-use crate::{Shared, images, vms};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -17,21 +19,19 @@ use tokio::sync::Notify;
 /// own state, and that of lower layers.
 pub struct Services {
     pub shared: Arc<Shared>,
-    /// The incarnation of this daemon, once it has registered. Until then, the map has that of an earlier daemon.
-    pub incarnation: tokio::sync::watch::Sender<Option<holdfast_types::ProcessIncarnation>>,
-    /// True until the first start after `init` or `join` has opened all disks.
-    pub is_new: std::sync::atomic::AtomicBool,
+    /// The states below that handlers use too, and those of the handlers alone.
+    pub states: Arc<States>,
     /// Notified when this host receives a stop request.
     pub stop: Notify,
     pub disks: Arc<DiskService>,
     pub disk_reports: Arc<reports::DiskReports>,
     pub accepted: AcceptedTokens,
-    pub links: Links,
-    pub attempts: parking_lot::Mutex<crate::access::attempts::Attempts>,
+    pub links: Arc<Links>,
+    pub attempts: Arc<LoginAttempts>,
     pub scrubbed: Arc<scrub::ScrubCounters>,
     pub vms: Arc<vms::LocalVms>,
-    pub offers: images::sources::Offers,
-    pub imports: crate::imports::Reports,
+    pub offers: Arc<images::sources::Offers>,
+    pub imports: Arc<imports::Reports>,
     /// The sockets on which the VMs reach their disks.
     pub disk_sockets: Arc<holdfast_qemu::DiskSockets>,
     pub findings: Arc<Findings>,
@@ -47,33 +47,28 @@ impl Services {
         accepted: AcceptedTokens,
         disk_sockets: Arc<holdfast_qemu::DiskSockets>,
     ) -> Arc<Self> {
-        let vms = Arc::<vms::LocalVms>::default();
-        let findings = Arc::new(Findings::new(&vms));
+        let states = Arc::<States>::default();
+        let vms = states.get::<vms::LocalVms>();
+        let forecasts = states.get();
         Arc::new(Self {
             shared: Arc::new(shared),
-            disks: Default::default(),
-            is_new: Default::default(),
             stop: Default::default(),
-            witnesses: Default::default(),
-            incarnation: Default::default(),
-            listeners: Default::default(),
-            load: Default::default(),
-            scrubbed: Default::default(),
+            disks: states.get(),
+            disk_reports: states.get(),
             accepted,
-            links: Default::default(),
-            attempts: Default::default(),
-            vms,
-            offers: Default::default(),
-            imports: Default::default(),
+            links: states.get(),
+            attempts: states.get(),
+            scrubbed: states.get(),
+            offers: states.get(),
+            imports: states.get(),
             disk_sockets,
-            findings,
-            guard: Default::default(),
-            disk_reports: Default::default(),
+            findings: states.get_or(|| Findings::new(&vms, forecasts)),
+            vms,
+            guard: states.get(),
+            witnesses: states.get(),
+            listeners: states.get(),
+            load: states.get(),
+            states,
         })
-    }
-
-    /// Returns true if the task has not ended, and is assigned to this daemon.
-    pub fn executes(&self, task: &holdfast_cluster::Task) -> bool {
-        task.ended.is_none() && task.host == self.shared.host && Some(task.run) == *self.incarnation.borrow()
     }
 }

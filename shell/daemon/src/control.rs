@@ -227,7 +227,7 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
     let CommandResult::Incarnation(incarnation) = registered else {
         anyhow::bail!("unexpected response from the control plane: expected a process incarnation");
     };
-    services.incarnation.send_replace(Some(incarnation));
+    services.shared.incarnation.send_replace(Some(incarnation));
 
     let (started, has_started) = tokio::sync::watch::channel(false);
     let storage = async {
@@ -248,7 +248,7 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
             reports::wait_until_opened(shared).await;
             started.send_replace(true);
             services.vms.shutdown.has_opened_disks.store(true, Ordering::Relaxed);
-            services.is_new.store(false, Ordering::Relaxed);
+            services.shared.is_new.store(false, Ordering::Relaxed);
         };
         tokio::join!(
             opened,

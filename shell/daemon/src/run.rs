@@ -121,6 +121,8 @@ async fn run_host(
         events,
         tasks: Default::default(),
         backup_program: BackupProgram::open(),
+        incarnation: Default::default(),
+        is_new: Default::default(),
     };
     let services = Services::new(shared, accepted, disk_sockets);
     let shared = &services.shared;
@@ -131,7 +133,7 @@ async fn run_host(
         shared.events.raft_state_repaired(damage);
     }
 
-    services.is_new.store(shared.dir.load_bootstrap()?.is_some(), Ordering::Relaxed);
+    services.shared.is_new.store(shared.dir.load_bootstrap()?.is_some(), Ordering::Relaxed);
     members::init_roster(shared).await?;
     *services.disks.local.lock().await = LocalDisks::load(shared)?;
     control::run(services, reports, own_requests, listener, liveness).await

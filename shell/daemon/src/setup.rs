@@ -7,6 +7,8 @@
 //! Setup refuses a directory that is in use, an existing file of a different size, and a disk that holds
 //! data. Only the `wipe` option allows a disk to be overwritten.
 
+use holdfast_control::disks::new_disk::{ClaimedDisk, DiskRefused, DiskSpec, new_disk_id};
+use holdfast_control::random_u128;
 use holdfast_api::joining::{HostPast, JOIN, JoinAnswer, JoinRequest, Rejoin};
 use holdfast_api::token::{AdminToken, JOIN_TOKEN_HOURS, JoinToken, Secret, to_hex};
 use holdfast_api::trust::HostFingerprints;
@@ -19,7 +21,6 @@ use holdfast_control::config::{
     Bootstrap, BootstrapMode, Config, ConfigError, DataDir, LocalDisk, MAX_NAME, Ports, is_valid_name,
     names_one_host, render,
 };
-use holdfast_control::disks::new_disk::{ClaimedDisk, DiskRefused, DiskSpec, new_disk_id, random_u128};
 use holdfast_net::ca::AuthorityPemError;
 use holdfast_net::{Authority, CaPin, HostKey, Identity, IdentityError, Member, PkiError, Roster, join_key};
 use holdfast_types::{ClusterId, HostId};

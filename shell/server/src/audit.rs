@@ -3,8 +3,8 @@
 //! A handler may describe its change with an event of its own. If it does not, the trail logs the request, so no handler
 //! can forget that. The trail also logs failures, refusals, reads of sensitive data, and both ends of each WebSocket.
 
-use crate::http::ClientAddress;
-use crate::openapi::Operation;
+use crate::routes::ClientAddress;
+use crate::operation::Operation;
 use axum::http::request::Parts;
 use axum::http::{Method, header};
 use holdfast_api::console::Console;

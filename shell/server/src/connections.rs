@@ -4,7 +4,8 @@
 //! connections. The origin or token with the most connections loses its oldest one. In a flood of connections that send
 //! nothing, these silent connections are closed first.
 
-use crate::http::{ClientAddress, LoginName, MAX_CONNECTIONS};
+use crate::routes::ClientAddress;
+use crate::http::{LoginName, MAX_CONNECTIONS};
 use crate::lifetime::Lifetime;
 use axum::Router;
 use axum::http::Request;

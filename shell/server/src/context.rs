@@ -2,10 +2,11 @@
 //!
 //! Any host can serve a request, because proposals are forwarded to the leader.
 
+use holdfast_control::callers::{Caller, AcceptedTokens};
+use holdfast_control::states::States;
+use futures::future::BoxFuture;
+use holdfast_types::VmId;
 use crate::audit::Progress;
-use crate::handlers::joining::JoinLookup;
-use crate::handlers::vm_creation::Creations;
-use crate::handlers::watch::WatchState;
 use crate::lifetime::Lifetime;
 use crate::quotas::Quotas;
 use crate::routes::no_longer_valid;
@@ -16,10 +17,7 @@ use holdfast_cluster::{
 };
 use holdfast_consensus::ProposeError;
 use holdfast_control::Shared;
-use holdfast_control::callers::Caller;
-use holdfast_control::images::uploads::Uploads;
 use holdfast_control::rejection::{TypedResult, api_error, rejected};
-use holdfast_control::services::Services;
 use holdfast_director::vm_requests::map_after;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -53,38 +51,47 @@ struct RequestState {
     has_changed: AtomicBool,
 }
 
-/// The host as one request sees it. The handlers are its methods.
+/// The questions that lower features have for the backups.
+pub trait BackupQueries: Sync {
+    /// Returns the VM of this cluster to which a backup belongs.
+    fn vm_of<'a>(&self, shared: &'a Arc<Shared>, map: &'a ClusterMap, target: &'a str, id: &'a str) -> BoxFuture<'a, Result<Option<VmId>, ApiError>>;
+
+    /// Returns a sentence for everything that a change of the map deletes or leaves out.
+    fn losses<'a>(&self, shared: &'a Arc<Shared>, before: &'a ClusterMap, after: &'a ClusterMap) -> BoxFuture<'a, Vec<String>>;
+
+    /// Refuses a restore from the bin after which retention would delete backups.
+    fn check_bin_restore<'a>(&self, shared: &'a Arc<Shared>, before: &'a ClusterMap, after: &'a ClusterMap) -> BoxFuture<'a, Result<(), ApiError>>;
+}
+
+/// The host as one request sees it. Each handler takes it.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) services: Arc<Services>,
+    pub(crate) accepted: AcceptedTokens,
+    pub(crate) backups: &'static dyn BackupQueries,
+    states: Arc<States>,
     pub(crate) server: Arc<ServerState>,
     request: Arc<RequestState>,
 }
 
-/// The state that the handlers keep between requests.
+/// The state that all requests share.
 #[derive(Default)]
 pub(crate) struct ServerState {
-    pub(crate) joins: JoinLookup,
-    pub(crate) creations: Creations,
-    pub(crate) batches: crate::handlers::vm_batch::Batches,
-    pub(crate) imports: crate::handlers::imports::Offers,
-    pub(crate) watched: WatchState,
-    pub(crate) providers: holdfast_control::access::oidc::Clients,
     pub(crate) quotas: Quotas,
     /// The lock of [`Context::admit_effect`].
     pub(crate) delegates_turn: tokio::sync::Mutex<()>,
     /// The lock with which proposals take turns after a conflict. Otherwise all but one would conflict again.
     retry_turn: tokio::sync::Mutex<()>,
-    pub(crate) unrecorded_steps: crate::handlers::credentials::UnrecordedSteps,
-    pub(crate) uploads: Uploads,
 }
 
 impl Context {
-    pub(crate) fn new(services: &Arc<Services>) -> Self {
-        let shared = services.shared.clone();
-        let services = services.clone();
-        Self { shared, services, server: Arc::default(), request: Arc::default() }
+    pub(crate) fn new(shared: Arc<Shared>, accepted: AcceptedTokens, states: Arc<States>, backups: &'static dyn BackupQueries) -> Self {
+        Self { shared, accepted, backups, states, server: Arc::default(), request: Arc::default() }
+    }
+
+    /// Returns the state of a feature.
+    pub(crate) fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        self.states.get()
     }
 
     /// Returns the context for a new request of `caller`.

@@ -7,6 +7,7 @@
 //! The server limits the number of connections, concurrent requests per connection, request size, and the
 //! time to send headers and bodies. Dropping a server closes its connections.
 
+use crate::routes::{ClientAddress, error_response, MAX_BODY_BYTES};
 use crate::connections::{Client, ConnectionService, Connections, LastCaller};
 use crate::context::Context;
 use crate::handlers::routes;
@@ -21,14 +22,12 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures::stream::{self, StreamExt};
-use holdfast_api::error::CONTENT_TYPE as PROBLEM;
 use holdfast_api::{ApiError, ErrorKind, joining};
 use holdfast_control::callers::{AcceptedTokens, Caller};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use std::io;
-use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -44,9 +43,6 @@ pub const MAX_CONNECTIONS: usize = 128;
 pub const MAX_STREAMS: u32 = 64;
 /// Timeout for the request headers, for the TLS handshake, and for the body of a refused request.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for the body of a request.
-pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-pub const MAX_BODY_BYTES: usize = 1 << 20;
 /// Delay before retrying a failed `accept`. If the process has run out of file descriptors or memory, an
 /// immediate retry fails again.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -68,7 +64,7 @@ pub(crate) fn router(host: Context, access: Access) -> Router {
     let document = || async { ([(header::CONTENT_TYPE, "application/json")], DOCUMENT.as_str()) };
     let sessions = match &access {
         Access::Socket => Router::new(),
-        Access::Token(accepted) => session::routes(accepted).merge(crate::provider_login::routes()),
+        Access::Token(accepted) => crate::login_pages::routes(accepted).merge(crate::provider_login::routes()),
     };
     routes()
         .router
@@ -118,10 +114,6 @@ fn no_such_path() -> ApiError {
 fn no_such_method() -> ApiError {
     ApiError::new(ErrorKind::WrongMethod, "this path does not support this method").see("/v1/openapi.json")
 }
-
-/// The source address of a connection.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ClientAddress(pub(crate) IpAddr);
 
 /// The Linux account of the person at the Unix socket.
 #[derive(Clone)]
@@ -209,12 +201,6 @@ async fn discard_unread_body(request: Request, next: Next) -> Response {
     // After the timeout, respond anyway.
     let _ = timeout(HEAD_TIMEOUT, discard).await;
     response
-}
-
-pub(crate) fn error_response(error: ApiError) -> Response {
-    let status = StatusCode::from_u16(error.kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let body = serde_json::to_vec(&error).unwrap_or_default();
-    (status, [(header::CONTENT_TYPE, PROBLEM)], body).into_response()
 }
 
 /// Creates the Unix socket at `path`, accessible only to its owner. Replaces a stale socket, but fails if a

@@ -1,11 +1,15 @@
 //! Idempotent requests. A client that gets no response to a POST with `Idempotency-Key: …` can retry with the
 //! same key. The request is executed once, and for one day every host returns the same response to retries.
 
+use holdfast_net::pin::{sha256, random};
+use holdfast_cluster::{AccessCommand, Command, CommandError, IdempotentRequest, RequestKey};
+use holdfast_control::rejection::rejected;
+use holdfast_control::unix_seconds;
+use crate::context::Context;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_net::pin::sha256;
 
 /// Name of the request header with the idempotency key.
 pub(crate) const KEY: &str = "idempotency-key";
@@ -60,4 +64,76 @@ pub(crate) fn secret_not_stored() -> ApiError {
 /// the same key must then execute the request instead of replaying the error.
 pub(crate) fn is_retryable(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::Unavailable | ErrorKind::Unreachable)
+}
+
+impl Context {
+    /// Registers an attempt to execute a request, or returns the stored response of an earlier attempt. `key`
+    /// is the hash of the idempotency key, and `asked` is the hash of the path, query and body.
+    pub(crate) async fn begin_request(
+        &self,
+        key: [u8; 32],
+        asked: u64,
+    ) -> Result<IdempotencyLookup, ApiError> {
+        let mut bytes = [0; 8];
+        random(&mut bytes);
+        let key = RequestKey(key);
+        let attempt = u64::from_le_bytes(bytes);
+
+        let map = self.shared.map();
+        let host = self.shared.host;
+        let incarnation = map.hosts.get(&host).map(|n| n.incarnation);
+        let request = IdempotentRequest {
+            daemon: incarnation.map(|incarnation| (host, incarnation)),
+            request_hash: asked,
+            attempt,
+            began: unix_seconds(),
+            ..IdempotentRequest::default()
+        };
+
+        // The control plane accepts only the first attempt with a key.
+        let rejection = match self
+            .propose(Command::Access(AccessCommand::BeginRequest { key, request: request.into() }))
+            .await
+        {
+            Ok(_) => return Ok(IdempotencyLookup::New { attempt }),
+            Err(error) => error,
+        };
+
+        // If the map has this key, an earlier attempt caused the rejection. Answer according to its state.
+        let map = self.newest_map().await;
+        let Some(request) = map.requests.get(&key) else { return Err(rejection) };
+        if request.request_hash != asked {
+            let what = "this Idempotency-Key was used for another request";
+            return Err(ApiError::new(ErrorKind::Conflict, what).hint("each request needs a key of its own"));
+        }
+        if let Some(host) = request.abandoned_by(&map) {
+            let what = format!(
+                "{} stopped while it executed the first attempt, which may have taken effect",
+                map.host_name(host)
+            );
+            return Err(ApiError::new(ErrorKind::Unknown, what)
+                .hint("check the outcome; if necessary, repeat the request with a new Idempotency-Key"));
+        }
+
+        match request.response.clone() {
+            None => Err(rejected(CommandError::RequestKnown)),
+            Some((status, body)) => Ok(IdempotencyLookup::Answered { status, body }),
+        }
+    }
+
+    /// Stores the HTTP status and body of a finished attempt, for replay to retries. If `answer` is `None`,
+    /// the request was not executed, and a retry may execute it.
+    pub(crate) async fn end_request(
+        &self,
+        key: [u8; 32],
+        attempt: u64,
+        answer: Option<(u16, Vec<u8>)>,
+    ) -> Result<(), ApiError> {
+        let key = RequestKey(key);
+        let command = match answer {
+            None => Command::Access(AccessCommand::ForgetRequest { key, attempt }),
+            Some((status, body)) => Command::Access(AccessCommand::EndRequest { key, attempt, status, body }),
+        };
+        self.propose(command).await.map(drop)
+    }
 }

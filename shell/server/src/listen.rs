@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
     let shared = &services.shared;
     let config = &shared.config;
-    let host = Context::new(&services);
+    let host = Context::new(shared.clone(), services.accepted.clone(), services.states.clone(), &crate::handlers::backup_queries::Queries);
 
     let readers = config.metrics_users.clone();
     let readers = tokio::task::spawn_blocking(move || LocalUsers::resolve(&readers)).await?;

@@ -1,8 +1,8 @@
 //! Documentation pages about errors and problems. The daemon serves them itself, so they work without
 //! internet access.
 
+use crate::routes::error_response;
 use crate::context::Context;
-use crate::http::error_response;
 use axum::Router;
 use axum::extract::Path;
 use axum::http::header;

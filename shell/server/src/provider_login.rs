@@ -3,9 +3,12 @@
 //! No host stores a login that has begun. Its `state` is signed together with a random cookie, so any host can finish
 //! it, but only for the same browser. The nonce and the PKCE verifier are derived from the state with the same key.
 
+use holdfast_control::access::oidc::{Client, Identity, ProviderError, Redemption, WithheldGroups, is_issuer, quoted, redirect_url, Clients};
+use crate::session::{self, start_session};
+use crate::web;
+use crate::handlers::login::personal_token;
+use crate::routes::ClientAddress;
 use crate::context::Context;
-use crate::http::ClientAddress;
-use crate::{session, web};
 use axum::Router;
 use axum::extract::{Path, Query, State};
 use axum::http::request::Parts;
@@ -17,9 +20,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use holdfast_api::token::Secret;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{LoginProvider, Person};
-use holdfast_control::access::oidc::{
-    Client, Identity, ProviderError, Redemption, WithheldGroups, is_issuer, quoted, redirect_url,
-};
 use holdfast_control::callers::Caller;
 use holdfast_control::unix_seconds;
 use holdfast_events::AccessAction;
@@ -121,7 +121,7 @@ struct Visit {
 
 impl Visit {
     fn new(host: Context, name: String, head: Parts) -> Result<Self, ApiError> {
-        let client = host.server.providers.of(&host.shared.map(), &name);
+        let client = host.state::<Clients>().of(&host.shared.map(), &name);
         let client = client.ok_or_else(|| refusal("this cluster has no such login provider"))?;
         // The browser must return to the name that has its cookie. The provider accepts only registered names.
         let address = session::authority(&head.headers, &head.uri);
@@ -131,7 +131,7 @@ impl Visit {
         let browser = known.unwrap_or_else(Secret::generate).to_hex();
         let from = head.extensions.get::<ClientAddress>().map(|from| from.0);
         Ok(Self {
-            key: LoginKey::new(&host.services.accepted.session_key(), client.provider.id, &browser),
+            key: LoginKey::new(&host.accepted.session_key(), client.provider.id, &browser),
             redirect_url: redirect_url(&format!("https://{address}"), &name),
             host: host.with_caller(Caller { from, ..Caller::default() }),
             client,
@@ -216,9 +216,9 @@ impl Visit {
 
         // A host without a majority may not know that a grant was removed.
         let is_read_only = host.confirmed_map().await.is_err();
-        let signed = host.start_session(self.admit(identity)?, is_read_only)?;
+        let signed = start_session(&host, self.admit(identity)?, is_read_only)?;
         if goal.token {
-            return Ok(web::token_page(&host.personal_token(signed).await.token));
+            return Ok(web::token_page(&personal_token(&host, signed).await.token));
         }
         // The browser withholds the new cookie from this redirect. The page needs none, and its own requests have it.
         Ok(redirect(&goal.next, &signed.cookie()))

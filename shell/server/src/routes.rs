@@ -1,12 +1,13 @@
 //! Builds the API routes from the endpoint declarations. Every request is parsed and authorised here before
 //! it reaches the host, and gets its place in the audit trail.
 
+use crate::operation::Operation;
+use holdfast_api::error::CONTENT_TYPE as PROBLEM;
+use std::net::IpAddr;
 use crate::audit::{Connection, Progress, Trail};
 use crate::context::Context;
-use crate::http::{BODY_TIMEOUT, MAX_BODY_BYTES, error_response};
 use crate::idempotency::{self, IdempotencyLookup};
 use crate::lifetime::{self, Lifetime};
-use crate::openapi::Operation;
 use crate::quotas::Ticket;
 use crate::scope::check_role;
 use crate::{console, sizes};
@@ -328,7 +329,7 @@ impl RawRequest {
             }
             (Some(role), Some(identified)) => check_role(identified?, stored_role(role), operation.scope)?,
         };
-        caller.from = head.extensions.get::<crate::http::ClientAddress>().map(|from| from.0);
+        caller.from = head.extensions.get::<crate::routes::ClientAddress>().map(|from| from.0);
 
         let Path(path) =
             head.extract::<Path<Vec<String>>>().await.map_err(|e| invalid(format!("invalid path: {e}")))?;
@@ -576,4 +577,19 @@ fn lines(stream: BoxStream<'static, String>, for_browser: bool) -> Response {
     let lines = stream.map(move |line| Ok::<_, Infallible>(Bytes::from(format!("{before}{line}{after}"))));
     let headers = [(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "no-store")];
     (headers, Body::from_stream(lines)).into_response()
+}
+
+/// Timeout for the body of a request.
+pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub const MAX_BODY_BYTES: usize = 1 << 20;
+
+/// The source address of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientAddress(pub(crate) IpAddr);
+
+pub(crate) fn error_response(error: ApiError) -> Response {
+    let status = StatusCode::from_u16(error.kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let body = serde_json::to_vec(&error).unwrap_or_default();
+    (status, [(header::CONTENT_TYPE, PROBLEM)], body).into_response()
 }

@@ -4,13 +4,12 @@
 //! replayed. The declaration of its endpoint decides what is checked, and by default the endpoint is closed to a
 //! limited role. An object that the caller may not see gets the error of an object that does not exist.
 
+use crate::operation::Operation;
 use crate::context::Context;
-use crate::openapi::Operation;
 use holdfast_api::endpoint::{LimitedBody, Scope};
 use holdfast_api::hosts::Host;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, ObjectType, Reach, Role, Subject, Vm};
-use holdfast_control::backups::Repository;
 use holdfast_control::callers::Caller;
 use holdfast_control::view::Connectivity;
 use holdfast_types::VmId;
@@ -162,8 +161,7 @@ impl Context {
                 self.require(map, (ObjectType::Alarm, id), |it| id.parse().is_ok_and(|id| it.has_alarm(id)))?
             }
             (Scope::Backup, [target, id]) => {
-                let all = Repository::find(&self.shared, map, target)?.show_all().await?;
-                let vm = all.iter().find(|(backup, _)| backup.id == *id).and_then(|(_, vm)| *vm);
+                let vm = self.backups.vm_of(&self.shared, map, target, id).await?;
                 // Reading the list takes time, in which the VM may have lost its tag.
                 let has = |it: &Reach| it.is_everything() || vm.is_some_and(|vm| it.has(Subject::Vm(vm)));
                 return self.require(&self.shared.map(), (ObjectType::Backup, id), has).map(|()| vm);

@@ -10,24 +10,15 @@
 //! therefore originate from a page of this server.
 
 use crate::context::Context;
-use crate::http::{ClientAddress, error_response};
-use crate::openapi::Operation;
-use crate::routes::{ApiRequest, RawRequest};
-use crate::web;
-use axum::Router;
-use axum::extract::{Query, Request, State};
-use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
-use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::extract::Request;
+use axum::http::{HeaderMap, Method, Uri, header};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use holdfast_api::endpoint::Empty;
-use holdfast_api::login::LOG_IN;
 use holdfast_api::token::{SESSION_PREFIX, personal_parts};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{HeldGrants, Person, Rights, Role};
 use holdfast_control::access::login_links::ConsoleUser;
 use holdfast_control::callers::{AcceptedTokens, Caller, Login, SessionRejection, now_seconds};
-use holdfast_events::{LoginFault, Outcome, PeopleAction, RequestEvent};
+use holdfast_events::{LoginFault, PeopleAction};
 use holdfast_net::pin::{hmac_sha256, random, same_secret};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -41,7 +32,7 @@ const COOKIE: &str = "__Host-holdfast";
 const MAX_SIGNED_BYTES: usize = 3900;
 
 #[derive(Serialize, Deserialize)]
-struct Session {
+pub(crate) struct Session {
     holder: Holder,
     /// Expiry time, in seconds since 1970.
     until: u64,
@@ -49,7 +40,7 @@ struct Session {
 }
 
 #[derive(Serialize, Deserialize)]
-enum Holder {
+pub(crate) enum Holder {
     Link(ConsoleUser),
     Person { person: Person, held: HeldGrants, is_read_only: bool },
 }
@@ -69,13 +60,13 @@ impl SignedSession {
 }
 
 impl Session {
-    fn new(holder: Holder) -> Self {
+    pub(crate) fn new(holder: Holder) -> Self {
         let mut id = [0; 8];
         random(&mut id);
         Self { holder, until: now_seconds() + SESSION_HOURS * 3600, id: u64::from_le_bytes(id) }
     }
 
-    fn signed(&self, key: &str) -> String {
+    pub(crate) fn signed(&self, key: &str) -> String {
         let json = serde_json::json!(self).to_string();
         let text = format!("{SESSION_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(json));
         format!("{text}.{}", hmac_sha256(key.as_bytes(), text.as_bytes()))
@@ -90,43 +81,41 @@ impl Session {
     }
 }
 
-impl Context {
-    /// Starts the session of a person who has proved their identity. Fails if the person has no grant.
-    pub(crate) fn start_session(
-        &self,
-        person: Person,
-        is_read_only: bool,
-    ) -> Result<SignedSession, ApiError> {
-        let accepted = &self.services.accepted;
-        let from = self.caller().from;
-        let user = person.actor();
+/// Starts the session of a person who has proved their identity. Fails if the person has no grant.
+pub(crate) fn start_session(
+    cx: &Context,
+    person: Person,
+    is_read_only: bool,
+) -> Result<SignedSession, ApiError> {
+    let accepted = &cx.accepted;
+    let from = cx.caller().from;
+    let user = person.actor();
 
-        let people = accepted.people()?;
-        let Some(held) = people.held_by(&person) else {
-            self.own_event().login_failed(Some(&user), from, LoginFault::NoGrant);
-            return Err(ApiError::new(ErrorKind::Forbidden, format!("{user} has no role in this cluster"))
-                .hint("ask an admin to run `holdfast grant add`"));
-        };
+    let people = accepted.people()?;
+    let Some(held) = people.held_by(&person) else {
+        cx.own_event().login_failed(Some(&user), from, LoginFault::NoGrant);
+        return Err(ApiError::new(ErrorKind::Forbidden, format!("{user} has no role in this cluster"))
+            .hint("ask an admin to run `holdfast grant add`"));
+    };
 
-        let subject = match &person {
-            Person::Provided { subject, .. } => Some(subject.clone()),
-            Person::Local { .. } => None,
-        };
+    let subject = match &person {
+        Person::Provided { subject, .. } => Some(subject.clone()),
+        Person::Local { .. } => None,
+    };
 
-        // The session lives in a signed cookie of limited size, so drop the groups that have no grant.
-        let person = people.without_idle_groups(person);
-        let session = Session::new(Holder::Person { person, held, is_read_only });
-        let text = session.signed(&accepted.session_key());
-        if text.len() > MAX_SIGNED_BYTES {
-            let what = format!("{user} has grants through more groups than a session can hold");
-            return Err(ApiError::new(ErrorKind::Refused, what).hint("ask an admin to use fewer groups"));
-        }
-
-        // Authenticate the new session to get the caller for the event log.
-        let caller = Caller { from, ..authenticate(accepted, &text, || ())? };
-        self.own_event().audit_login(&caller, PeopleAction::LoggedIn { user, subject, is_read_only });
-        Ok(SignedSession { text, until: session.until, is_read_only })
+    // The session lives in a signed cookie of limited size, so drop the groups that have no grant.
+    let person = people.without_idle_groups(person);
+    let session = Session::new(Holder::Person { person, held, is_read_only });
+    let text = session.signed(&accepted.session_key());
+    if text.len() > MAX_SIGNED_BYTES {
+        let what = format!("{user} has grants through more groups than a session can hold");
+        return Err(ApiError::new(ErrorKind::Refused, what).hint("ask an admin to use fewer groups"));
     }
+
+    // Authenticate the new session to get the caller for the event log.
+    let caller = Caller { from, ..authenticate(accepted, &text, || ())? };
+    cx.own_event().audit_login(&caller, PeopleAction::LoggedIn { user, subject, is_read_only });
+    Ok(SignedSession { text, until: session.until, is_read_only })
 }
 
 /// Validates a signed session and returns the caller.
@@ -233,7 +222,7 @@ pub(crate) fn authenticate_cookie(
 /// Returns true if the request came from a page of this server. Uses `Sec-Fetch-Site` if present, and
 /// otherwise `Origin`. WebSockets always use `Origin`, because not all browsers send `Sec-Fetch-Site` for
 /// them.
-fn is_same_origin(headers: &HeaderMap, uri: &Uri, is_socket: bool) -> bool {
+pub(crate) fn is_same_origin(headers: &HeaderMap, uri: &Uri, is_socket: bool) -> bool {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     if let (Some(site), false) = (text("sec-fetch-site"), is_socket) {
         return site == "same-origin";
@@ -247,82 +236,8 @@ pub(crate) fn authority<'a>(headers: &'a HeaderMap, uri: &'a Uri) -> Option<&'a 
     uri.authority().map(|authority| authority.as_str()).or_else(|| headers.get(header::HOST)?.to_str().ok())
 }
 
-/// The query string of a login link.
-#[derive(Deserialize)]
-struct LoginQuery {
-    #[serde(default)]
-    code: String,
-}
-
-/// Returns the login and logout routes.
-pub(crate) fn routes(accepted: &AcceptedTokens) -> Router<Context> {
-    let accepted = accepted.clone();
-    let login = move |State(host): State<Context>,
-                      Query(LoginQuery { code }): Query<LoginQuery>,
-                      request: Request| {
-        let accepted = accepted.clone();
-        async move {
-            let from = request.extensions().get::<ClientAddress>().map(|from| from.0);
-            let host = host.with_caller(Caller { from, ..Caller::default() });
-            // The link and the cookie use the same key, even if it is replaced meanwhile.
-            let key = accepted.session_key();
-            let guest = match host.clone().open_login_link(code, &key).await {
-                Ok(guest) => guest,
-                Err(error) => {
-                    let outcome = Outcome::Refused { code: error.code.to_string() };
-                    let event = RequestEvent { request: "GET /login".into(), of: None, outcome };
-                    host.shared.events.audit_request(None, from, event);
-                    return web::error_page(StatusCode::UNAUTHORIZED, "Not logged in", &error);
-                }
-            };
-            redirect_to_console(&Session::new(Holder::Link(guest)).signed(&key), SESSION_HOURS * 3600)
-        }
-    };
-    Router::new().route("/login", get(login).post(submit_form)).route("/logout", post(logout))
-}
-
-/// Answers the console's login form with a cookie.
-async fn submit_form(State(host): State<Context>, request: Request) -> Response {
-    // Another site could otherwise guess passwords through a browser, or log it in as somebody else.
-    if !is_same_origin(request.headers(), request.uri(), false) {
-        return error_response(ApiError::new(ErrorKind::Forbidden, "cross-origin request refused"));
-    }
-    let login = async {
-        let request = RawRequest::read(&Operation::from_endpoint(&LOG_IN), request).await?;
-        let ask: ApiRequest<(), Empty, _> = request.parse(host)?;
-        let stranger = Caller { from: ask.caller.from, ..Caller::default() };
-        ask.host.with_caller(stranger).log_in(ask.body).await
-    };
-    login.await.map_or_else(error_response, |session| {
-        (StatusCode::NO_CONTENT, [(header::SET_COOKIE, session.cookie())]).into_response()
-    })
-}
-
-async fn logout(State(host): State<Context>, mut request: Request) -> Response {
-    if !is_same_origin(request.headers(), request.uri(), false) {
-        return error_response(ApiError::new(ErrorKind::Forbidden, "cross-origin request refused"));
-    }
-    if let Some(Ok(caller)) = request.extensions_mut().remove::<Result<Caller, ApiError>>()
-        && let Err(error) = host.with_caller(caller).log_out().await
-    {
-        // Continue, because the browser must delete its cookie even if the logout was not recorded.
-        tracing::warn!(%error, "cannot record a logout: a copy of its cookie stays valid");
-    }
-    redirect_to_console("", 0)
-}
-
-fn set_cookie(cookie: &str, seconds: u64) -> String {
+pub(crate) fn set_cookie(cookie: &str, seconds: u64) -> String {
     format!("{COOKIE}={cookie}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Strict")
-}
-
-/// Sets the session cookie and redirects the browser to the console.
-fn redirect_to_console(cookie: &str, seconds: u64) -> Response {
-    let headers = [
-        (header::LOCATION, "/".into()),
-        (header::SET_COOKIE, set_cookie(cookie, seconds)),
-        (header::CACHE_CONTROL, "no-store".into()),
-    ];
-    (StatusCode::SEE_OTHER, headers).into_response()
 }
 
 #[cfg(test)]

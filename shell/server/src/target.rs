@@ -3,8 +3,8 @@
 //! Handlers see only names. This module translates `id:ID` into a name, checks `If-Match`, and makes the request's first
 //! change depend on both. It also decides whether a handler's "not found" means that the object is gone.
 
+use crate::operation::Operation;
 use crate::context::Context;
-use crate::openapi::Operation;
 use crate::routes::Work;
 use holdfast_api::endpoint::Verb;
 use holdfast_api::list::{List, ListQuery};

@@ -4,7 +4,7 @@
 //! The body's schema decides, and not its type. Several types are also part of responses and backups, whose readers
 //! must ignore the fields of later versions.
 
-use crate::openapi::Operation;
+use crate::operation::Operation;
 use holdfast_api::{ApiError, ErrorKind};
 use serde_json::Value;
 use std::cell::LazyCell;

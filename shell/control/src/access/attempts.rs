@@ -59,6 +59,9 @@ pub struct Attempts {
     misused_token: Option<(Instant, String)>,
 }
 
+/// The attempts as the handlers and the reports share them.
+pub type LoginAttempts = parking_lot::Mutex<Attempts>;
+
 fn source(from: Option<IpAddr>) -> String {
     from.map_or_else(|| "the local socket".into(), |from| from.to_string())
 }

@@ -92,7 +92,7 @@ impl Repository<'_> {
         let backup = api::Backup {
             id,
             target: self.name.into(),
-            subject_type: known.map(|(subject, _)| super::subject_type(subject)).unwrap_or_default(),
+            subject_type: known.map(|(subject, _)| crate::view::schedules::subject_type(subject)).unwrap_or_default(),
             name: known.and_then(|(subject, _)| map.name_of(subject)).unwrap_or("(unknown)").into(),
             created_ms: known.map_or(0, |(_, last)| last.created.date.as_millis()),
             sequence: known.map_or(0, |(_, last)| last.sequence),

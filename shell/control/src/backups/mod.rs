@@ -100,14 +100,6 @@ fn subject_type_of(owner: &str) -> SubjectType {
     }
 }
 
-pub fn subject_type(subject: Subject) -> SubjectType {
-    match subject {
-        Subject::Volume(_) => SubjectType::Volume,
-        Subject::Vm(_) => SubjectType::Vm,
-        Subject::Image(_) => SubjectType::Image,
-    }
-}
-
 /// Returns everything that may have backups: the VMs, all volumes and the images.
 fn all_subjects(map: &ClusterMap) -> impl Iterator<Item = Subject> {
     let vms = map.vms.keys().copied().map(Subject::Vm);

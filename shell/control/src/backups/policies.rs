@@ -1,7 +1,6 @@
 //! Converts backup policies between the API, which has names, and the map, which has IDs.
 
-use super::subject_type;
-use crate::view::schedules::{api_schedule, cluster_schedule};
+use crate::view::schedules::{api_schedule, cluster_schedule, subject_type};
 use holdfast_api::backup_policies::BackupPolicy;
 use holdfast_api::rehearsals::RehearsalPlan;
 use holdfast_api::snapshots::SubjectType;

@@ -5,6 +5,7 @@
 //! longer needed, and this daemon hears the hosts with the other copies.
 
 pub mod encryption;
+pub mod forecasts;
 pub mod new_disk;
 mod openings;
 pub mod preparing;

@@ -3,10 +3,10 @@
 //! Only a [`ClaimedDisk`] can be wiped, and it holds the disk's lock from before the checks until after the
 //! wipe.
 
+use crate::random_u128;
 use crate::config::LocalDisk;
 use holdfast_api::size::{self, SizeError};
 use holdfast_disk::{DiskError, DiskErrorKind, OpenDisk};
-use holdfast_net::pin;
 use holdfast_store::DiskIdentity;
 use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock, SuperblockError};
 use holdfast_types::{BLOCK_BYTES, DiskId};
@@ -23,13 +23,6 @@ pub const MIN_DISK_BYTES: u64 = 1 << 30;
 /// Returns a new random disk ID.
 pub fn new_disk_id() -> DiskId {
     DiskId(random_u128())
-}
-
-pub fn random_u128() -> u128 {
-    let mut bytes = [0; 16];
-    pin::random(&mut bytes);
-    // Zero is reserved for an unset ID.
-    u128::from_be_bytes(bytes).max(1)
 }
 
 /// A disk as specified by the operator.

@@ -4,23 +4,11 @@
 //! Volume creation waits for these disks if it needs them, so operators can ignore this step. Only the host
 //! itself knows which disks it is preparing, so all running hosts are queried.
 
+use crate::reports::PreparingDisk;
 use crate::Shared;
 use crate::disks::DiskService;
-use holdfast_types::HostId;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use std::path::PathBuf;
 use std::sync::{Arc, Weak};
-
-/// A disk that a host is preparing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PreparingDisk {
-    pub host: HostId,
-    /// Path of the disk on its host.
-    pub path: PathBuf,
-    /// The pool to which the disk will be added.
-    pub pool: String,
-}
 
 /// The disk that is being added through the API, if any.
 #[derive(Default)]

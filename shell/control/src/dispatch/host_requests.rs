@@ -1,9 +1,10 @@
 //! Passes each request of a host to the service that has declared it.
 
+use crate::{imports, snapshots, update, reports};
+use crate::vms::{self, guest_agent, shutdown, thumbnail};
 use crate::access::{login_links, token_sync, trust};
 use crate::backups::{folders, pictures, rehearsal, site::devices, targets};
 use crate::disks::encryption;
-use crate::imports;
 use crate::liveness::{PeerWork, rpc::NoReply};
 use crate::membership::{members, raft_group};
 use crate::observe::{
@@ -12,10 +13,7 @@ use crate::observe::{
 use crate::rpc::peers::OwnRequest;
 use crate::rpc::{HostRequest, fences, segment_keys};
 use crate::services::Services;
-use crate::snapshots;
 use crate::system::share_probe;
-use crate::update;
-use crate::vms::{self, guest_agent, shutdown, thumbnail};
 use crate::volumes::{check, clients, reservations, sessions};
 use bytes::Bytes;
 use holdfast_cluster::FenceTarget;
@@ -102,7 +100,7 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
         raft_group::IsNew {} => {
             // A host whose data thread hangs does not reply, and so gets no vote.
             shared.data.status().await;
-            services.is_new.load(Ordering::Relaxed)
+            services.shared.is_new.load(Ordering::Relaxed)
         },
         token_sync::GetAdminToken {} => {
             token_sync::current(shared).await.filter(|_| members::has_current_keys(shared)).map(|t| t.to_string())
@@ -128,7 +126,7 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
         thumbnail::GetThumbnail { process } => thumbnail::take(vms, process).await,
         snapshots::Snapshot { new } => snapshots::take_here(shared.clone(), vms.clone(), new).await,
         imports::GetImportReport { request } => services.imports.get(request),
-        report::GetReport {} => report::report(shared, vms, disks).await,
+        reports::GetReport {} => report::report(shared, vms, disks).await,
         report::GetCondition {} => report::condition(shared, &services.listeners, &services.attempts.lock()),
         alarms::TargetTested { name, delivery } => alarms::record_test(findings, &name, &delivery),
         history::GetEvents { query } => history::events(shared, query).await,

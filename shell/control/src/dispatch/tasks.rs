@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// Starts each task that the map assigns to this daemon incarnation, exactly once.
 pub fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
-    for task in map.tasks.values().filter(|task| services.executes(task) && !uses_api(&task.work)) {
+    for task in map.tasks.values().filter(|task| services.shared.executes(task) && !uses_api(&task.work)) {
         let work = || execute(services.clone(), map.clone(), task.id, task.work.clone());
         start(&services.shared, map, task.id, FailureLog::Event, work);
     }

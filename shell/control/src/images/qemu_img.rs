@@ -3,9 +3,8 @@
 //! A confined `qemu-img` could open neither the image nor the volume. It inherits a connection to each. `qemu-nbd`
 //! serves these as raw bytes, and exits when its connection closes.
 
+use crate::{Shared, random_u128};
 use super::{last_line, last_stderr_line};
-use crate::Shared;
-use crate::disks::new_disk::random_u128;
 use crate::system::host_paths::descriptor_path;
 use holdfast_consensus::blocking;
 use holdfast_disk::confine;

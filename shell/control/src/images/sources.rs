@@ -82,7 +82,7 @@ impl<'a> RequestSources<'a> {
             shared,
             offers,
             caller,
-            id: crate::disks::new_disk::random_u128(),
+            id: crate::random_u128(),
             opened: None,
             files: Vec::new(),
         }

@@ -49,7 +49,7 @@ struct PartialFile {
 impl Uploads {
     /// Creates an empty file in `folder`, if the whole upload fits there.
     pub async fn begin(&self, folder: &Path, request: BeginUpload) -> Result<Upload, ApiError> {
-        let id = format!("{:032x}", crate::disks::new_disk::random_u128());
+        let id = format!("{:032x}", crate::random_u128());
         let path = folder.join(format!("upload-{id}.{TEMPORARY}"));
         let idle_timeout = if request.for_import { IMPORT_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
         let idle_timeout_ms = idle_timeout.as_millis() as u64;

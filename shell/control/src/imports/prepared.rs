@@ -1,5 +1,6 @@
 //! Turns one VM of a source into a request for its creation, with checked disks.
 
+use crate::vms::imported::Imported;
 use super::earlier_run::Continuation;
 use super::package::{Package, SOURCE_IN_USE, pieces};
 use super::search::{self, Candidate};
@@ -494,6 +495,10 @@ fn creation(request: &ImportVms, plan: &Plan) -> CreateVm {
 }
 
 impl Prepared {
+    pub fn imported(&self) -> Imported<'_> {
+        Imported { origin: self.origin, run: self.run.as_ref(), images: &self.images }
+    }
+
     /// Returns the number of bytes that [`Self::verify`] reads.
     pub fn checksum_bytes(&self) -> u64 {
         self.checksums.iter().map(|(file, _)| file.length).fold(0, u64::saturating_add)

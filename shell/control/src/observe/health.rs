@@ -1,5 +1,6 @@
 //! Collects the cluster's problems as seen from this host, and tracks when each began.
 
+use crate::disks::forecasts::PoolForecasts;
 use crate::view::Connectivity;
 use crate::vms::LocalVms;
 use crate::{Shared, unix_seconds};
@@ -28,6 +29,7 @@ const REBUILD_REST_FACTOR: u32 = 100;
 #[derive(Default)]
 pub struct Findings {
     shutdown: Arc<crate::vms::shutdown::LocalShutdown>,
+    pub forecasts: Arc<PoolForecasts>,
     problems_since: Mutex<FirstSeen>,
     rebuild: Mutex<RebuildForecast>,
     /// The guests and clients that this host does not serve.
@@ -38,8 +40,8 @@ pub struct Findings {
 }
 
 impl Findings {
-    pub(crate) fn new(vms: &LocalVms) -> Self {
-        Self { shutdown: vms.shutdown.clone(), ..Self::default() }
+    pub(crate) fn new(vms: &LocalVms, forecasts: Arc<PoolForecasts>) -> Self {
+        Self { shutdown: vms.shutdown.clone(), forecasts, ..Self::default() }
     }
 
     /// Calls [`problems`] for a caller that needs nothing else of the segments, and knows of no disk being prepared.
@@ -67,7 +69,7 @@ pub fn problems(
     let own_stall = shared.control.write_stall_reason().map(|why| (shared.host, Some(why)));
     let others = statuses.iter().filter(|(host, status)| status.write_stalled && **host != shared.host);
     let hosts = findings.alarms.hosts();
-    let room = findings.alarms.space_history();
+    let room = findings.forecasts.history();
 
     let mut problems = health::problems(&HealthFacts {
         me: shared.host,
@@ -164,14 +166,6 @@ fn isolation_reason(shared: &Shared, alone: &Connectivity) -> health::Isolation 
     match alone.hears_majority() {
         true => health::Isolation::Unanswered { heard, of },
         false => health::Isolation::NoQuorum { heard, of, seconds: alone.age.map(|age| age.as_secs()) },
-    }
-}
-
-/// Sets the time when each pool will be full, from this host's history of free space.
-pub fn add_forecasts(findings: &Findings, map: &ClusterMap, pools: &mut [holdfast_api::pools::Pool]) {
-    let history = findings.alarms.space_history();
-    for pool in pools {
-        pool.full_ms = history.pool_full_at(unix_seconds(), map, &pool.name).map(|at| at.as_millis());
     }
 }
 

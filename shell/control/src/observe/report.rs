@@ -1,46 +1,20 @@
 //! Tells other hosts those facts about this host that the cluster map does not have.
 
+use crate::reports::{Resync, HostReport};
+use crate::disks::{DiskService, preparing};
+use crate::vms::LocalVms;
 use crate::access::attempts::Attempts;
-use crate::disks::DiskService;
-use crate::disks::preparing::{self, PreparingDisk};
 use crate::observe::listeners::Listeners;
 use crate::rpc::host_requests;
-use crate::rpc::peers::{Answers, REPORT_TIMEOUT};
-use crate::vms::{LocalVms, ProcessReport};
 use crate::{Shared, unix_ms};
-use holdfast_api::tasks::Progress;
 use holdfast_api::volumes::{ResyncProgress, Session};
-use holdfast_cluster::ClusterMap;
 use holdfast_engine::FrontEndKind;
-use holdfast_types::{HostId, Lsn, SegmentKey};
+use holdfast_types::Lsn;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;
 
 host_requests! {
-    GetReport {} -> HostReport;
     GetCondition {} -> Condition;
-}
-
-/// The state of a host that is not in the cluster map.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct HostReport {
-    /// Listen address of the console and the API.
-    pub api: Option<std::net::SocketAddr>,
-    pub sessions: Vec<Session>,
-    pub resyncs: Vec<Resync>,
-    pub preparing: Vec<PreparingDisk>,
-    pub vms: Vec<ProcessReport>,
-    /// Progress of the host's tasks, by task ID.
-    pub tasks: Vec<(u64, Progress)>,
-}
-
-/// A resync of a segment that the reporting host owns.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Resync {
-    pub segment: SegmentKey,
-    pub disk: String,
-    pub progress: ResyncProgress,
 }
 
 /// The state of a host's clock, certificate, ports and threads.
@@ -57,15 +31,6 @@ pub struct Condition {
     /// The ID and source of a spent or revoked join token that was used recently.
     #[serde(default)]
     pub misused_token: Option<String>,
-}
-
-/// Asks hosts for their sessions, VM processes and other current work.
-pub async fn ask_for_reports(
-    shared: &Shared,
-    map: &ClusterMap,
-    hosts: BTreeSet<HostId>,
-) -> Answers<HostReport> {
-    shared.peers.ask_hosts(map, hosts, REPORT_TIMEOUT, |_| GetReport {}, Some).await
 }
 
 pub(crate) fn condition(shared: &Shared, listeners: &Listeners, attempts: &Attempts) -> Condition {

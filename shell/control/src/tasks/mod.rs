@@ -11,7 +11,7 @@ use holdfast_types::HostId;
 
 /// Returns a task for the current daemon of `host`. Without a caller, the cluster itself starts the task.
 pub fn local_task(host: HostId, caller: Option<&Caller>, map: &ClusterMap, what: String) -> NewTask {
-    // The map can show this daemon's registration before the answer has set `Services::incarnation`.
+    // The map can show this daemon's registration before the answer has set `Shared::incarnation`.
     let run = map.hosts.get(&host).map(|n| n.incarnation).unwrap_or_default();
     let actor = caller.map(|caller| caller.who.clone());
     let is_by_admin = caller.is_some_and(|caller| caller.role() == Role::Admin);

@@ -1,8 +1,10 @@
 //! Builds the API representation of the cluster from the cluster map, the consensus state and heartbeats.
 
+pub mod alarm_targets;
 pub mod domains;
 mod revisions;
 pub mod schedules;
+pub mod tasks;
 
 pub use revisions::{revision_of, vm_revision};
 

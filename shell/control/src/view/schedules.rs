@@ -1,8 +1,9 @@
 //! Converts schedules of snapshots and backups between the API and the map.
 
+use holdfast_cluster::{Moment, Retention, Schedule, UnixSeconds, Zone, Subject};
+use holdfast_api::snapshots::SubjectType;
 use crate::unix_seconds;
 use holdfast_api::{ApiError, ErrorKind, snapshots as api};
-use holdfast_cluster::{Moment, Retention, Schedule, UnixSeconds, Zone};
 use holdfast_types::Growing;
 use jiff::{Timestamp, tz::TimeZone};
 
@@ -53,4 +54,12 @@ fn find_zone(name: &str) -> Result<Zone, ApiError> {
         offset: zone.to_offset(ZONE_START).seconds(),
         changes: changes.collect(),
     })
+}
+
+pub fn subject_type(subject: Subject) -> SubjectType {
+    match subject {
+        Subject::Volume(_) => SubjectType::Volume,
+        Subject::Vm(_) => SubjectType::Vm,
+        Subject::Image(_) => SubjectType::Image,
+    }
 }

@@ -8,6 +8,7 @@ pub mod boots;
 pub mod console;
 pub mod deletions;
 pub mod guest_agent;
+pub mod imported;
 pub mod isolation;
 pub mod leases;
 pub mod migration;
@@ -19,6 +20,7 @@ mod steps;
 pub mod thumbnail;
 pub mod view;
 
+use crate::reports::{ProcessState, Plugged, ProcessReport};
 use crate::membership::raft_group::awaits_vote;
 use crate::rpc::host_requests;
 use crate::{RETRY_DELAY, Shared, images, unix_seconds};
@@ -28,11 +30,10 @@ use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, HostComma
 use holdfast_consensus::blocking;
 use holdfast_health::GuestState;
 use holdfast_qemu::{
-    CpuSupport, DiskSockets, GuestInterface, Hypervisor, Process, Processes, SECURE_BOOT_CODE, UEFI_CODE,
+    CpuSupport, DiskSockets, Hypervisor, Process, Processes, SECURE_BOOT_CODE, UEFI_CODE,
 };
-use holdfast_settings::DiskLimits;
 use holdfast_types::{ProcessId, Time};
-use holdfast_vm::{Launch, LaunchInterface, Lifecycle, Medium, PauseReason};
+use holdfast_vm::{Launch, LaunchInterface};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -218,80 +219,6 @@ impl LocalVms {
             }
         };
         futures::future::join_all(self.all().into_iter().flatten().map(report)).await
-    }
-}
-
-/// A host's report about one VM process.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProcessReport {
-    pub process: u64,
-    pub state: ProcessState,
-    /// The network addresses that the guest reports.
-    pub interfaces: Vec<GuestInterface>,
-    pub plugged: Plugged,
-    /// The dropped frames of each interface on a bridge, with its MAC address.
-    pub drops: Vec<([u8; 6], Drops)>,
-}
-
-/// The devices that a process has.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Plugged {
-    /// The slots of the disks.
-    pub disks: Vec<u8>,
-    pub cdroms: Vec<Medium>,
-    pub interfaces: Vec<LaunchInterface>,
-    /// The limits that are in effect, by the slots of the disks. Version 0.1 sends `None`.
-    #[serde(default)]
-    pub limits: Option<Vec<(u8, DiskLimits)>>,
-}
-
-impl Plugged {
-    pub fn of(launch: &Launch) -> Self {
-        let disks = launch.disks.iter().map(|disk| disk.slot).collect();
-        let settled = launch.disks.iter().filter(|disk| !disk.has_pending_limits);
-        let limits = Some(settled.map(|disk| (disk.slot, disk.limits)).collect());
-        Self { disks, cdroms: launch.cdroms.to_vec(), interfaces: launch.interfaces.clone(), limits }
-    }
-
-    /// Returns true if the disk in `slot` is plugged in, and may have other limits than `wanted`.
-    pub fn lacks_limits(&self, slot: u8, wanted: DiskLimits) -> bool {
-        self.disks.contains(&slot) && self.limits.as_ref().is_some_and(|all| !all.contains(&(slot, wanted)))
-    }
-}
-
-/// The run state of a VM process.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ProcessState {
-    Starting,
-    Running,
-    /// Paused or stopped, because another host may restart the VM.
-    Frozen,
-    /// Paused for the given reason.
-    Paused(String),
-    Ending,
-}
-
-impl ProcessState {
-    /// `is_held` is true if the agent keeps the guest paused.
-    fn from_life(life: &Lifecycle, is_held: bool) -> Self {
-        use PauseReason as Why;
-        let paused = |why: &str| ProcessState::Paused(why.to_owned());
-        match life {
-            Lifecycle::Starting | Lifecycle::Running | Lifecycle::Paused(_) if is_held => {
-                ProcessState::Frozen
-            }
-            Lifecycle::Starting | Lifecycle::Paused(Why::Prelaunch) => ProcessState::Starting,
-            Lifecycle::Running => ProcessState::Running,
-            Lifecycle::Stopping(_) | Lifecycle::Exiting | Lifecycle::Ended(_) => ProcessState::Ending,
-            Lifecycle::Paused(Why::ByUs) => paused("it is about to resume"),
-            Lifecycle::Paused(Why::IoError) => paused(
-                "a disk request failed, for lack of space or at an unreadable block; it is retried every 10 s",
-            ),
-            Lifecycle::Paused(Why::Incoming) => paused("migrating from another host"),
-            Lifecycle::Paused(Why::Outgoing) => paused("migrating to another host"),
-            Lifecycle::Paused(Why::Asleep) => paused("the guest is suspended"),
-            Lifecycle::Paused(Why::Other) => paused("paused by QEMU"),
-        }
     }
 }
 

@@ -1,15 +1,14 @@
 //! Builds the API representation of VMs, images, networks and tasks from the cluster map and the hosts'
 //! process reports.
 
-use super::{ProcessReport, ProcessState};
+use crate::reports::{Reports, ProcessReport, ProcessState};
 use holdfast_agent::{has_cdroms, has_interface};
 use holdfast_api::images::{Image, Template, TemplateDisk, TemplateInterface};
 use holdfast_api::networks::{MissingBridge, Network};
 use holdfast_api::start_order::StartOrder;
-use holdfast_api::tasks::{Progress, Task, TaskState};
 use holdfast_api::vms::{Vm, VmDisk, VmEnded, VmInterface, VmState};
 use holdfast_cluster::{
-    ClusterMap, DesiredState, HostState, Interface, Readiness, StartGraph, TaskObjectKind, UnixSeconds,
+    ClusterMap, DesiredState, HostState, Interface, Readiness, StartGraph, UnixSeconds,
     VmExitKind, VmSettings, VmStall,
 };
 use holdfast_director::HostIndex;
@@ -18,11 +17,7 @@ use holdfast_qemu::GuestInterface;
 use holdfast_settings::{Rate, Vlans};
 use holdfast_types::{DiskRole, HostId, ProcessId};
 use holdfast_vm::{mac_text, uuid_text};
-use serde_json::Value;
 use std::collections::BTreeMap;
-
-/// Process reports by host. A host that did not answer is missing, and the state of its VMs is unknown.
-pub type Reports = BTreeMap<HostId, Vec<ProcessReport>>;
 
 /// Returns a VM as the API shows it. It combines the map with the hosts' `reports` on their VM processes. A device is
 /// attaching while the map has it but the process does not.
@@ -461,65 +456,6 @@ fn network(map: &ClusterMap, network: &holdfast_cluster::Network, vms: Vec<Strin
         vms,
         created_ms: network.created.as_millis(),
     }
-}
-
-pub fn task(map: &ClusterMap, task: &holdfast_cluster::Task, progress: Option<Progress>) -> Task {
-    let state = match (task.ended, task.error.is_none()) {
-        (None, _) => TaskState::Running,
-        (Some(_), true) => TaskState::Done,
-        (Some(_), false) => TaskState::Failed,
-    };
-
-    let vm = task.work.subject().filter(|_| task.ended.is_none()).and_then(|subject| match subject {
-        holdfast_cluster::Subject::Vm(id) => map.vms.get(&id),
-        holdfast_cluster::Subject::Volume(id) => map.vm_with_disk(id),
-        holdfast_cluster::Subject::Image(_) => None,
-    });
-
-    Task {
-        is_import: matches!(task.work, holdfast_cluster::TaskWork::Import { .. }),
-        id: task.id.0,
-        description: task.description.clone(),
-        host: task.host.0,
-        state,
-        progress,
-        error: task.error.clone(),
-        error_code: error_code(task),
-        cancelled: task.is_cancelled,
-        started_ms: task.started.as_millis(),
-        ended_ms: task.ended.map(|at| at.as_millis()),
-        actor: task.actor.clone(),
-        is_by_admin: task.is_by_admin,
-        is_scheduled: holdfast_director::delegation::is_scheduled(task),
-        vm: vm.map(|vm| vm.name.clone()),
-        result: task_result(map, task, state),
-        warnings: Vec::new(),
-        follower_tasks: Vec::new(),
-    }
-}
-
-fn error_code(task: &holdfast_cluster::Task) -> Option<String> {
-    let general = if task.is_cancelled { "cancelled" } else { crate::tasks::TASK_FAILED };
-    task.error.as_ref().map(|_| task.error_code.as_deref().unwrap_or(general).into())
-}
-
-/// Returns a task's report. After a success, the type, ID and name of its object are added.
-fn task_result(map: &ClusterMap, task: &holdfast_cluster::Task, state: TaskState) -> Option<Value> {
-    let report: Option<Value> = task.result.as_ref().and_then(|result| serde_json::from_str(result).ok());
-    let Some(object) = map.object_of_task(task).filter(|_| state == TaskState::Done) else { return report };
-    let kind = match object.kind {
-        TaskObjectKind::Vm => "vm",
-        TaskObjectKind::Volume => "volume",
-        TaskObjectKind::Image => "image",
-    };
-
-    let mut result = report.unwrap_or_else(|| Value::Object(serde_json::Map::new()));
-    if let Some(fields) = result.as_object_mut() {
-        fields.insert("type".into(), kind.into());
-        fields.insert("id".into(), object.id.to_string().into());
-        fields.insert("name".into(), object.name.into());
-    }
-    Some(result)
 }
 
 /// Returns the name of a process's VM, which may have changed since the launch.

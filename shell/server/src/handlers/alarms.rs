@@ -1,5 +1,7 @@
 //! API handlers for alarms, mutes and notification targets.
 
+use holdfast_control::observe::alarms::{alarm, report_test, send};
+use holdfast_control::view::alarm_targets::shown_target;
 use crate::context::{Basis, Context};
 use crate::delegation::denied;
 use crate::routes::Routes;
@@ -16,7 +18,6 @@ use holdfast_api::alarms::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, CommandError, Format, ObjectType};
-use holdfast_control::observe::alarms::{alarm, report_test, send, shown_target};
 use holdfast_control::rejection::rejected;
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::delegation::check_acknowledgement;
@@ -32,20 +33,20 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&ALARMS, |ask| ask.host.alarms(ask.query))
-        .on(&ALARM, |ask| ask.host.alarm(ask.path))
-        .on(&ACKNOWLEDGE_ALARM, |ask| ask.host.acknowledge_alarm(ask.path))
-        .on(&MUTES, |ask| ask.host.mutes(ask.query))
-        .on(&MUTE, |ask| ask.host.mute(ask.body))
-        .on(&UNMUTE, |ask| ask.host.unmute(ask.path))
-        .on(&ALARM_TARGETS, |ask| ask.host.alarm_targets(ask.query))
+        .on(&ALARMS, |ask| alarms(ask.host, ask.query))
+        .on(&ALARM, |ask| get_alarm(ask.host, ask.path))
+        .on(&ACKNOWLEDGE_ALARM, |ask| acknowledge_alarm(ask.host, ask.path))
+        .on(&MUTES, |ask| mutes(ask.host, ask.query))
+        .on(&MUTE, |ask| mute(ask.host, ask.body))
+        .on(&UNMUTE, |ask| unmute(ask.host, ask.path))
+        .on(&ALARM_TARGETS, |ask| alarm_targets(ask.host, ask.query))
         .on(&ALARM_TARGET, |ask| {
-            single(ObjectType::AlarmTarget, "name", ask.path, |query| ask.host.alarm_targets(query))
+            single(ObjectType::AlarmTarget, "name", ask.path, |query| alarm_targets(ask.host, query))
         })
-        .on(&ADD_ALARM_TARGET, |ask| ask.host.add_alarm_target(ask.body))
-        .on(&CHANGE_ALARM_TARGET, |ask| ask.host.change_alarm_target(ask.path, ask.body))
-        .on(&DELETE_ALARM_TARGET, |ask| ask.host.delete_alarm_target(ask.path))
-        .on(&TEST_ALARM_TARGET, |ask| ask.host.test_alarm_target(ask.path))
+        .on(&ADD_ALARM_TARGET, |ask| add_alarm_target(ask.host, ask.body))
+        .on(&CHANGE_ALARM_TARGET, |ask| change_alarm_target(ask.host, ask.path, ask.body))
+        .on(&DELETE_ALARM_TARGET, |ask| delete_alarm_target(ask.host, ask.path))
+        .on(&TEST_ALARM_TARGET, |ask| test_alarm_target(ask.host, ask.path))
 }
 
 fn api_target(map: &ClusterMap, target: &NotificationTarget) -> AlarmTarget {
@@ -157,210 +158,208 @@ fn changed_via(old: DeliveryMethod, mut change: ChangeAlarmTarget) -> Result<Via
     }
 }
 
-impl Context {
-    fn alarm_registry(&self) -> (Growing<AlarmRegistry>, u64) {
-        let map = view::observed_map(&self.shared);
-        (map.alarms.clone().unwrap_or_default(), map.version)
+fn alarm_registry(cx: &Context) -> (Growing<AlarmRegistry>, u64) {
+    let map = view::observed_map(&cx.shared);
+    (map.alarms.clone().unwrap_or_default(), map.version)
+}
+
+async fn propose_alarm_change(cx: &Context, change: AlarmChange) -> Result<(), ApiError> {
+    cx.propose(Command::Alarm(change.into())).await?;
+    cx.newest_map().await;
+    Ok(())
+}
+
+fn one_alarm(cx: &Context, id: u64) -> Result<Alarm, ApiError> {
+    let (book, _) = alarm_registry(cx);
+    let found = book
+        .alarms
+        .get(&id)
+        .map(|one| alarm(one, book.muted_until(one, unix_seconds()), &Causes::new(&book)));
+    found.ok_or_else(|| ApiError::not_found(ObjectType::Alarm, &id.to_string()))
+}
+
+/// Lists all retained alarms, newest first.
+async fn alarms(cx: Context, query: ListQuery) -> Result<List<Alarm>, ApiError> {
+    let (book, revision) = alarm_registry(&cx);
+    let now = unix_seconds();
+    let causes = Causes::new(&book);
+    let map = cx.shared.map();
+    let visible = cx.visible(&map);
+    let all = book
+        .alarms
+        .values()
+        .filter(|one| visible.has_alarm(one.id))
+        .map(|one| alarm(one, book.muted_until(one, now), &causes))
+        .collect();
+    // Sort the newest alarm first.
+    query.page(cx.without_locations(all), revision, |alarm: &Alarm| {
+        format!("{:020}", u64::MAX - alarm.id)
+    })
+}
+
+async fn get_alarm(cx: Context, id: u64) -> Result<Alarm, ApiError> {
+    one_alarm(&cx, id)
+}
+
+/// Acknowledges an alarm, which stops its reminders.
+async fn acknowledge_alarm(cx: Context, id: u64) -> Result<Alarm, ApiError> {
+    let map = cx.newest_map().await;
+    let alarm = map.alarms.as_ref().and_then(|book| book.alarms.get(&id));
+    let alarm = alarm.ok_or_else(|| ApiError::not_found(ObjectType::Alarm, &id.to_string()))?;
+    check_acknowledgement(&cx.caller().rights, alarm.code).map_err(denied)?;
+
+    let who = cx.caller().who.clone();
+    let now = unix_seconds();
+    propose_alarm_change(&cx, AlarmChange::Acknowledge { alarm: id, who, now }).await?;
+    cx.audit(AlarmEvent::Acknowledged { alarm: id });
+    one_alarm(&cx, id)
+}
+
+async fn mutes(cx: Context, query: ListQuery) -> Result<List<Mute>, ApiError> {
+    let (book, revision) = alarm_registry(&cx);
+    let mute = |mute: &holdfast_alarm::Mute| Mute {
+        id: mute.id,
+        code: mute.code,
+        subject: mute.subject.clone(),
+        until_ms: mute.until.as_millis(),
+        reason: mute.reason.clone(),
+        actor: mute.actor.clone(),
+    };
+    let now = unix_seconds();
+    let all = book.mutes.values().filter(|one| one.until > now).map(|one| mute(one)).collect();
+    query.page(all, revision, |mute: &Mute| format!("{:020}", mute.id))
+}
+
+/// Temporarily suppresses notifications for matching alarms.
+async fn mute(cx: Context, request: CreateMute) -> Result<(), ApiError> {
+    let CreateMute { code, mut subject, seconds, reason } = request;
+    if let Some(host) = subject.as_mut().filter(|it| it.object_type == ObjectType::Host) {
+        // Alarms identify a host by its ID, but people know its name.
+        host.id = cx.find_host(&host.id)?.to_string();
     }
-
-    async fn propose_alarm_change(&self, change: AlarmChange) -> Result<(), ApiError> {
-        self.propose(Command::Alarm(change.into())).await?;
-        self.newest_map().await;
-        Ok(())
+    let invalid = |field: &str, what: &str| Err(ApiError::new(ErrorKind::Invalid, what).field(field));
+    if !(1..=MAX_MUTE_SECONDS).contains(&seconds) {
+        return invalid("seconds", "a mute must last between 1 second and 30 days");
     }
-
-    fn one_alarm(&self, id: u64) -> Result<Alarm, ApiError> {
-        let (book, _) = self.alarm_registry();
-        let found = book
-            .alarms
-            .get(&id)
-            .map(|one| alarm(one, book.muted_until(one, unix_seconds()), &Causes::new(&book)));
-        found.ok_or_else(|| ApiError::not_found(ObjectType::Alarm, &id.to_string()))
+    if let Some(holdfast_alarm::Code::Unknown(unknown)) = code {
+        let what = format!("this host knows no problem code {:?}; check the spelling", unknown.name());
+        return invalid("code", &what);
     }
-
-    /// Lists all retained alarms, newest first.
-    async fn alarms(self, query: ListQuery) -> Result<List<Alarm>, ApiError> {
-        let (book, revision) = self.alarm_registry();
-        let now = unix_seconds();
-        let causes = Causes::new(&book);
-        let map = self.shared.map();
-        let visible = self.visible(&map);
-        let all = book
-            .alarms
-            .values()
-            .filter(|one| visible.has_alarm(one.id))
-            .map(|one| alarm(one, book.muted_until(one, now), &causes))
-            .collect();
-        // Sort the newest alarm first.
-        query.page(self.without_locations(all), revision, |alarm: &Alarm| {
-            format!("{:020}", u64::MAX - alarm.id)
-        })
+    if reason.trim().is_empty() || reason.len() > 500 {
+        return invalid("reason", "a mute needs a reason of 1 to 500 characters");
     }
+    let until = UnixSeconds(unix_seconds().0 + seconds);
+    let who = cx.caller().who.clone();
+    let mute = holdfast_alarm::Mute { id: 0, code, subject, until, reason: reason.clone(), actor: who };
+    propose_alarm_change(&cx, AlarmChange::Mute(mute)).await?;
+    cx.audit(AlarmEvent::Muted { code, seconds, reason });
+    Ok(())
+}
 
-    async fn alarm(self, id: u64) -> Result<Alarm, ApiError> {
-        self.one_alarm(id)
+/// Deletes the mute with this ID.
+async fn unmute(cx: Context, id: u64) -> Result<(), ApiError> {
+    propose_alarm_change(&cx, AlarmChange::Unmute { mute: id }).await?;
+    cx.audit(AlarmEvent::Unmuted { mute: id });
+    Ok(())
+}
+
+async fn alarm_targets(cx: Context, query: ListQuery) -> Result<List<AlarmTarget>, ApiError> {
+    let map = view::observed_map(&cx.shared);
+    let all = map
+        .alarms
+        .iter()
+        .flat_map(|book| book.targets.values())
+        .map(|one| api_target(&map, one))
+        .collect();
+    query.page(all, map.version, |target: &AlarmTarget| target.name.clone())
+}
+
+async fn add_alarm_target(cx: Context, request: AddAlarmTarget) -> Result<AlarmTarget, ApiError> {
+    let min_severity = request.min_severity.unwrap_or(holdfast_control::defaults::MIN_SEVERITY);
+    let kind = parse_via(request.via, cx.newest_map().await.format)?;
+    let target = NotificationTarget { name: request.name, kind, min_severity };
+    send::check_installed("curl").await?;
+
+    propose_alarm_change(&cx, AlarmChange::AddTarget(target.clone())).await?;
+    cx.audit(AlarmEvent::TargetSet { name: target.name.clone() });
+
+    let shown = api_target(&cx.shared.map(), &target);
+    Ok(AlarmTarget { test: test_saved_target(&cx, target).await, ..shown })
+}
+
+async fn change_alarm_target(
+    cx: Context,
+    name: String,
+    request: ChangeAlarmTarget,
+) -> Result<AlarmTarget, ApiError> {
+    let replaced = Mutex::new(None);
+    let plan = |map: &holdfast_cluster::ClusterMap| {
+        let old = find_target(map, &name)?;
+        *replaced.lock() = Some(old.kind.clone());
+        let min_severity = request.min_severity.unwrap_or(old.min_severity);
+        let kind = parse_via(changed_via(old.kind, request.clone())?, map.format)?;
+        let change =
+            AlarmChange::SetTarget(NotificationTarget { name: name.clone(), kind, min_severity });
+        Ok(vec![holdfast_cluster::SingleCommand::Alarm(change.into())])
+    };
+    cx.propose_planned(Basis::SameMap, plan).await?;
+    cx.audit(AlarmEvent::TargetSet { name: name.clone() });
+
+    let map = cx.newest_map().await;
+    let target = find_target(&map, &name)?;
+    let mut shown = api_target(&map, &target);
+    if replaced.into_inner().as_ref() != Some(&target.kind) {
+        shown.test = test_saved_target(&cx, target).await;
     }
+    Ok(shown)
+}
 
-    /// Acknowledges an alarm, which stops its reminders.
-    async fn acknowledge_alarm(self, id: u64) -> Result<Alarm, ApiError> {
-        let map = self.newest_map().await;
-        let alarm = map.alarms.as_ref().and_then(|book| book.alarms.get(&id));
-        let alarm = alarm.ok_or_else(|| ApiError::not_found(ObjectType::Alarm, &id.to_string()))?;
-        check_acknowledgement(&self.caller().rights, alarm.code).map_err(denied)?;
+/// Tests a new or changed target. A failure undoes nothing, because the server may be set up later.
+async fn test_saved_target(cx: &Context, target: NotificationTarget) -> Option<AlarmTargetTest> {
+    // The target is saved, so its test must end even if the client leaves.
+    let shared = cx.shared.clone();
+    let test = tokio::spawn(async move {
+        let delivery = send::send(&shared, &target.kind, None, &Message::test(), TEST_TIMEOUT).await;
+        report_test(&shared, target.name, delivery.clone()).await;
+        delivery
+    });
 
-        let who = self.caller().who.clone();
-        let now = unix_seconds();
-        self.propose_alarm_change(AlarmChange::Acknowledge { alarm: id, who, now }).await?;
-        self.audit(AlarmEvent::Acknowledged { alarm: id });
-        self.one_alarm(id)
-    }
+    let delivery = test.await.ok()?;
+    Some(AlarmTargetTest {
+        accepted: delivery == Delivery::Accepted,
+        reason: delivery.reason().map(String::from),
+        refused_recipients: delivery.refused().unwrap_or_default(),
+    })
+}
 
-    async fn mutes(self, query: ListQuery) -> Result<List<Mute>, ApiError> {
-        let (book, revision) = self.alarm_registry();
-        let mute = |mute: &holdfast_alarm::Mute| Mute {
-            id: mute.id,
-            code: mute.code,
-            subject: mute.subject.clone(),
-            until_ms: mute.until.as_millis(),
-            reason: mute.reason.clone(),
-            actor: mute.actor.clone(),
-        };
-        let now = unix_seconds();
-        let all = book.mutes.values().filter(|one| one.until > now).map(|one| mute(one)).collect();
-        query.page(all, revision, |mute: &Mute| format!("{:020}", mute.id))
-    }
+async fn alarm_target(cx: &Context, name: &str) -> Result<NotificationTarget, ApiError> {
+    find_target(&*cx.newest_map().await, name)
+}
 
-    /// Temporarily suppresses notifications for matching alarms.
-    async fn mute(self, request: CreateMute) -> Result<(), ApiError> {
-        let CreateMute { code, mut subject, seconds, reason } = request;
-        if let Some(host) = subject.as_mut().filter(|it| it.object_type == ObjectType::Host) {
-            // Alarms identify a host by its ID, but people know its name.
-            host.id = self.find_host(&host.id)?.to_string();
-        }
-        let invalid = |field: &str, what: &str| Err(ApiError::new(ErrorKind::Invalid, what).field(field));
-        if !(1..=MAX_MUTE_SECONDS).contains(&seconds) {
-            return invalid("seconds", "a mute must last between 1 second and 30 days");
-        }
-        if let Some(holdfast_alarm::Code::Unknown(unknown)) = code {
-            let what = format!("this host knows no problem code {:?}; check the spelling", unknown.name());
-            return invalid("code", &what);
-        }
-        if reason.trim().is_empty() || reason.len() > 500 {
-            return invalid("reason", "a mute needs a reason of 1 to 500 characters");
-        }
-        let until = UnixSeconds(unix_seconds().0 + seconds);
-        let who = self.caller().who.clone();
-        let mute = holdfast_alarm::Mute { id: 0, code, subject, until, reason: reason.clone(), actor: who };
-        self.propose_alarm_change(AlarmChange::Mute(mute)).await?;
-        self.audit(AlarmEvent::Muted { code, seconds, reason });
-        Ok(())
-    }
+async fn delete_alarm_target(cx: Context, name: String) -> Result<(), ApiError> {
+    propose_alarm_change(&cx, AlarmChange::DeleteTarget { name: name.clone() }).await?;
+    cx.audit(AlarmEvent::TargetDeleted { name });
+    Ok(())
+}
 
-    /// Deletes the mute with this ID.
-    async fn unmute(self, id: u64) -> Result<(), ApiError> {
-        self.propose_alarm_change(AlarmChange::Unmute { mute: id }).await?;
-        self.audit(AlarmEvent::Unmuted { mute: id });
-        Ok(())
-    }
+/// Sends a test notification to the target.
+pub(super) async fn test_alarm_target(cx: Context, name: String) -> Result<(), ApiError> {
+    let target = alarm_target(&cx, &name).await?;
+    let delivery =
+        send::send(&cx.shared, &target.kind, None, &Message::test(), send::SEND_TIMEOUT).await;
 
-    async fn alarm_targets(self, query: ListQuery) -> Result<List<AlarmTarget>, ApiError> {
-        let map = view::observed_map(&self.shared);
-        let all = map
-            .alarms
-            .iter()
-            .flat_map(|book| book.targets.values())
-            .map(|one| api_target(&map, one))
-            .collect();
-        query.page(all, map.version, |target: &AlarmTarget| target.name.clone())
-    }
-
-    async fn add_alarm_target(self, request: AddAlarmTarget) -> Result<AlarmTarget, ApiError> {
-        let min_severity = request.min_severity.unwrap_or(holdfast_control::defaults::MIN_SEVERITY);
-        let kind = parse_via(request.via, self.newest_map().await.format)?;
-        let target = NotificationTarget { name: request.name, kind, min_severity };
-        send::check_installed("curl").await?;
-
-        self.propose_alarm_change(AlarmChange::AddTarget(target.clone())).await?;
-        self.audit(AlarmEvent::TargetSet { name: target.name.clone() });
-
-        let shown = api_target(&self.shared.map(), &target);
-        Ok(AlarmTarget { test: self.test_saved_target(target).await, ..shown })
-    }
-
-    async fn change_alarm_target(
-        self,
-        name: String,
-        request: ChangeAlarmTarget,
-    ) -> Result<AlarmTarget, ApiError> {
-        let replaced = Mutex::new(None);
-        let plan = |map: &holdfast_cluster::ClusterMap| {
-            let old = find_target(map, &name)?;
-            *replaced.lock() = Some(old.kind.clone());
-            let min_severity = request.min_severity.unwrap_or(old.min_severity);
-            let kind = parse_via(changed_via(old.kind, request.clone())?, map.format)?;
-            let change =
-                AlarmChange::SetTarget(NotificationTarget { name: name.clone(), kind, min_severity });
-            Ok(vec![holdfast_cluster::SingleCommand::Alarm(change.into())])
-        };
-        self.propose_planned(Basis::SameMap, plan).await?;
-        self.audit(AlarmEvent::TargetSet { name: name.clone() });
-
-        let map = self.newest_map().await;
-        let target = find_target(&map, &name)?;
-        let mut shown = api_target(&map, &target);
-        if replaced.into_inner().as_ref() != Some(&target.kind) {
-            shown.test = self.test_saved_target(target).await;
-        }
-        Ok(shown)
-    }
-
-    /// Tests a new or changed target. A failure undoes nothing, because the server may be set up later.
-    async fn test_saved_target(&self, target: NotificationTarget) -> Option<AlarmTargetTest> {
-        // The target is saved, so its test must end even if the client leaves.
-        let shared = self.shared.clone();
-        let test = tokio::spawn(async move {
-            let delivery = send::send(&shared, &target.kind, None, &Message::test(), TEST_TIMEOUT).await;
-            report_test(&shared, target.name, delivery.clone()).await;
-            delivery
-        });
-
-        let delivery = test.await.ok()?;
-        Some(AlarmTargetTest {
-            accepted: delivery == Delivery::Accepted,
-            reason: delivery.reason().map(String::from),
-            refused_recipients: delivery.refused().unwrap_or_default(),
-        })
-    }
-
-    async fn alarm_target(&self, name: &str) -> Result<NotificationTarget, ApiError> {
-        find_target(&*self.newest_map().await, name)
-    }
-
-    async fn delete_alarm_target(self, name: String) -> Result<(), ApiError> {
-        self.propose_alarm_change(AlarmChange::DeleteTarget { name: name.clone() }).await?;
-        self.audit(AlarmEvent::TargetDeleted { name });
-        Ok(())
-    }
-
-    /// Sends a test notification to the target.
-    pub(super) async fn test_alarm_target(self, name: String) -> Result<(), ApiError> {
-        let target = self.alarm_target(&name).await?;
-        let delivery =
-            send::send(&self.shared, &target.kind, None, &Message::test(), send::SEND_TIMEOUT).await;
-
-        let Some(reason) = delivery.reason() else {
-            // The messages that wait for this target need not wait any longer.
-            report_test(&self.shared, name, Delivery::Accepted).await;
-            return Ok(());
-        };
-        let hint = if delivery.has_arrived() {
-            "the other recipients have the message; `holdfast alarm target set` changes the list"
-        } else {
-            "`holdfast alarm target set` changes the target"
-        };
-        Err(ApiError::new(ErrorKind::Refused, format!("cannot notify alarm target {name}: {reason}"))
-            .hint(hint))
-    }
+    let Some(reason) = delivery.reason() else {
+        // The messages that wait for this target need not wait any longer.
+        report_test(&cx.shared, name, Delivery::Accepted).await;
+        return Ok(());
+    };
+    let hint = if delivery.has_arrived() {
+        "the other recipients have the message; `holdfast alarm target set` changes the list"
+    } else {
+        "`holdfast alarm target set` changes the target"
+    };
+    Err(ApiError::new(ErrorKind::Refused, format!("cannot notify alarm target {name}: {reason}"))
+        .hint(hint))
 }
 
 fn find_target(map: &holdfast_cluster::ClusterMap, name: &str) -> Result<NotificationTarget, ApiError> {

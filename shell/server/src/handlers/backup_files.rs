@@ -11,23 +11,21 @@ use holdfast_worker::Protocol;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .socket(&BACKUP_NBD, |ask| ask.host.open_backup(ask.path, Protocol::Nbd))
-        .socket(&BACKUP_FILES, |ask| ask.host.open_backup(ask.path, Protocol::Files))
+        .socket(&BACKUP_NBD, |ask| open_backup(ask.host, ask.path, Protocol::Nbd))
+        .socket(&BACKUP_FILES, |ask| open_backup(ask.host, ask.path, Protocol::Files))
 }
 
-impl Context {
-    async fn open_backup(
-        self,
-        (target, backup): (String, String),
-        protocol: Protocol,
-    ) -> Result<(Channel, Console), ApiError> {
-        let map = self.newest_map().await;
-        let repository = Repository::find(&self.shared, &map, &target)?;
-        let connection = repository.serve(&backup, protocol, self.caller()).await?;
-        let channel = match protocol {
-            Protocol::Nbd => Channel::BackupDisks { backup, target },
-            Protocol::Files => Channel::BackupFiles { backup, target },
-        };
-        Ok((channel, connection))
-    }
+async fn open_backup(
+    cx: Context,
+    (target, backup): (String, String),
+    protocol: Protocol,
+) -> Result<(Channel, Console), ApiError> {
+    let map = cx.newest_map().await;
+    let repository = Repository::find(&cx.shared, &map, &target)?;
+    let connection = repository.serve(&backup, protocol, cx.caller()).await?;
+    let channel = match protocol {
+        Protocol::Nbd => Channel::BackupDisks { backup, target },
+        Protocol::Files => Channel::BackupFiles { backup, target },
+    };
+    Ok((channel, connection))
 }

@@ -1,5 +1,7 @@
 //! API handlers for backup policies and the state of each object's backups.
 
+use holdfast_control::backups::losses;
+use holdfast_control::view::schedules::subject_type;
 use super::backups::attempt;
 use super::rehearsals;
 use crate::context::Context;
@@ -13,21 +15,20 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{self as cluster, BackupCommand, ClusterMap, Command, Moment, ObjectType, Subject};
 use holdfast_control::backups::policies::{api_policy, cluster_policy};
-use holdfast_control::backups::{losses, subject_type};
 use holdfast_control::{unix_seconds, view};
 use holdfast_events::BackupAction;
 use std::collections::BTreeSet;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&BACKUP_POLICIES, |ask| ask.host.backup_policies(ask.query))
+        .on(&BACKUP_POLICIES, |ask| backup_policies(ask.host, ask.query))
         .on(&BACKUP_POLICY, |ask| {
-            single(ObjectType::BackupPolicy, "name", ask.path, |query| ask.host.backup_policies(query))
+            single(ObjectType::BackupPolicy, "name", ask.path, |query| backup_policies(ask.host, query))
         })
-        .on(&ADD_BACKUP_POLICY, |ask| ask.host.set_backup_policy(None, ask.body))
-        .on(&SET_BACKUP_POLICY, |ask| ask.host.set_backup_policy(Some(ask.path), ask.body))
-        .on(&REMOVE_BACKUP_POLICY, |ask| ask.host.remove_backup_policy(ask.path))
-        .on(&BACKUP_STATUS, |ask| ask.host.backup_status(ask.query))
+        .on(&ADD_BACKUP_POLICY, |ask| set_backup_policy(ask.host, None, ask.body))
+        .on(&SET_BACKUP_POLICY, |ask| set_backup_policy(ask.host, Some(ask.path), ask.body))
+        .on(&REMOVE_BACKUP_POLICY, |ask| remove_backup_policy(ask.host, ask.path))
+        .on(&BACKUP_STATUS, |ask| backup_status(ask.host, ask.query))
 }
 
 fn shown(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) -> BackupPolicy {
@@ -77,77 +78,75 @@ fn statuses(map: &ClusterMap, subject: Subject, now: Moment) -> Vec<BackupStatus
     targets.into_iter().map(status).collect()
 }
 
-impl Context {
-    /// Proposes a change to policies or targets. A dry run returns what the change would delete or leave out.
-    pub(super) async fn change_backups(&self, command: BackupCommand) -> Result<Vec<String>, ApiError> {
-        if !self.caller().dry_run {
-            return self.propose(Command::Backup(command)).await.map(|_| Vec::new());
-        }
-        let before = self.confirmed_map().await?;
-        self.simulate(Command::Backup(command)).await?;
-        let after = self.newest_map().await;
-        Ok(losses::between(&self.shared, &before, &after).await)
+/// Proposes a change to policies or targets. A dry run returns what the change would delete or leave out.
+pub(super) async fn change_backups(cx: &Context, command: BackupCommand) -> Result<Vec<String>, ApiError> {
+    if !cx.caller().dry_run {
+        return cx.propose(Command::Backup(command)).await.map(|_| Vec::new());
+    }
+    let before = cx.confirmed_map().await?;
+    cx.simulate(Command::Backup(command)).await?;
+    let after = cx.newest_map().await;
+    Ok(losses::between(&cx.shared, &before, &after).await)
+}
+
+async fn backup_policies(cx: Context, query: ListQuery) -> Result<List<BackupPolicy>, ApiError> {
+    let map = cx.newest_map().await;
+    let all = map.backup_policies.iter().map(|(name, policy)| shown(&map, name, policy)).collect();
+    query.page(all, map.version, |policy: &BackupPolicy| policy.name.clone())
+}
+
+/// Replaces the policy named `existing`, or adds one.
+async fn set_backup_policy(
+    cx: Context,
+    existing: Option<String>,
+    given: BackupPolicy,
+) -> Result<BackupChange, ApiError> {
+    let map = cx.newest_map().await;
+    let name = given.name.clone();
+    let is_new = existing.is_none();
+    if let Some(existing) = existing.filter(|existing| *existing != name) {
+        let what =
+            format!("backup policy {existing:?} cannot be renamed, because its backups carry its name");
+        return Err(ApiError::new(ErrorKind::Invalid, what).hint("add another policy"));
     }
 
-    async fn backup_policies(self, query: ListQuery) -> Result<List<BackupPolicy>, ApiError> {
-        let map = self.newest_map().await;
-        let all = map.backup_policies.iter().map(|(name, policy)| shown(&map, name, policy)).collect();
-        query.page(all, map.version, |policy: &BackupPolicy| policy.name.clone())
+    let has_other_id = given.id.is_some() && given.id != map.assigned_id(ObjectType::BackupPolicy, &name);
+    let revision = holdfast_control::view::revision_of(&map, ObjectType::BackupPolicy, &name);
+    let is_stale = !given.revision.is_empty() && given.revision != revision;
+    if !is_new && !revision.is_empty() && (has_other_id || is_stale) {
+        return Err(crate::target::changed(ObjectType::BackupPolicy, &name));
     }
 
-    /// Replaces the policy named `existing`, or adds one.
-    async fn set_backup_policy(
-        self,
-        existing: Option<String>,
-        given: BackupPolicy,
-    ) -> Result<BackupChange, ApiError> {
-        let map = self.newest_map().await;
-        let name = given.name.clone();
-        let is_new = existing.is_none();
-        if let Some(existing) = existing.filter(|existing| *existing != name) {
-            let what =
-                format!("backup policy {existing:?} cannot be renamed, because its backups carry its name");
-            return Err(ApiError::new(ErrorKind::Invalid, what).hint("add another policy"));
-        }
+    let policy = cluster_policy(&map, given)?;
+    let command = BackupCommand::SetPolicy { name: name.clone(), policy: policy.clone().into(), is_new };
+    let losses = change_backups(&cx, command).await?;
+    let shown = shown(&*cx.newest_map().await, &name, &policy);
+    cx.audit(BackupAction::Policy { name, is_set: true });
+    Ok(BackupChange { policy: Some(shown), losses })
+}
 
-        let has_other_id = given.id.is_some() && given.id != map.assigned_id(ObjectType::BackupPolicy, &name);
-        let revision = holdfast_control::view::revision_of(&map, ObjectType::BackupPolicy, &name);
-        let is_stale = !given.revision.is_empty() && given.revision != revision;
-        if !is_new && !revision.is_empty() && (has_other_id || is_stale) {
-            return Err(crate::target::changed(ObjectType::BackupPolicy, &name));
-        }
+async fn remove_backup_policy(cx: Context, name: String) -> Result<BackupChange, ApiError> {
+    let losses = change_backups(&cx, BackupCommand::RemovePolicy { name: name.clone() }).await?;
+    cx.audit(BackupAction::Policy { name, is_set: false });
+    Ok(BackupChange { policy: None, losses })
+}
 
-        let policy = cluster_policy(&map, given)?;
-        let command = BackupCommand::SetPolicy { name: name.clone(), policy: policy.clone().into(), is_new };
-        let losses = self.change_backups(command).await?;
-        let shown = shown(&*self.newest_map().await, &name, &policy);
-        self.audit(BackupAction::Policy { name, is_set: true });
-        Ok(BackupChange { policy: Some(shown), losses })
+async fn backup_status(cx: Context, query: ListQuery) -> Result<List<BackupStatus>, ApiError> {
+    let map = cx.newest_map().await;
+    let now = map.moment(unix_seconds());
+    let visible = cx.visible(&map);
+    let subjects = map.backup_subjects().filter(|subject| visible.has(*subject));
+    let mut all: Vec<_> = subjects.flat_map(|subject| statuses(&map, subject, now)).collect();
+    // Hide a target's findings from a limited role, because they may name the backups of any VM.
+    for status in all.iter_mut().filter(|_| !visible.is_everything()) {
+        let error = status.target_check.as_mut().and_then(|check| check.error.as_mut());
+        status
+            .damage
+            .iter_mut()
+            .chain(error)
+            .for_each(|text| *text = "ask an admin for the details".into());
     }
-
-    async fn remove_backup_policy(self, name: String) -> Result<BackupChange, ApiError> {
-        let losses = self.change_backups(BackupCommand::RemovePolicy { name: name.clone() }).await?;
-        self.audit(BackupAction::Policy { name, is_set: false });
-        Ok(BackupChange { policy: None, losses })
-    }
-
-    async fn backup_status(self, query: ListQuery) -> Result<List<BackupStatus>, ApiError> {
-        let map = self.newest_map().await;
-        let now = map.moment(unix_seconds());
-        let visible = self.visible(&map);
-        let subjects = map.backup_subjects().filter(|subject| visible.has(*subject));
-        let mut all: Vec<_> = subjects.flat_map(|subject| statuses(&map, subject, now)).collect();
-        // Hide a target's findings from a limited role, because they may name the backups of any VM.
-        for status in all.iter_mut().filter(|_| !visible.is_everything()) {
-            let error = status.target_check.as_mut().and_then(|check| check.error.as_mut());
-            status
-                .damage
-                .iter_mut()
-                .chain(error)
-                .for_each(|text| *text = "ask an admin for the details".into());
-        }
-        query.page(self.without_locations(all), map.version, |s: &BackupStatus| {
-            format!("{} {} {}", s.name, s.subject_type.command(), s.target.as_deref().unwrap_or_default())
-        })
-    }
+    query.page(cx.without_locations(all), map.version, |s: &BackupStatus| {
+        format!("{} {} {}", s.name, s.subject_type.command(), s.target.as_deref().unwrap_or_default())
+    })
 }

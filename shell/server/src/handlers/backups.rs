@@ -2,6 +2,9 @@
 
 mod targets;
 
+use targets::survey_backup_target;
+use super::restores::restore_in_place;
+use super::backup_policies::change_backups;
 use crate::context::Context;
 use crate::delegation::denied;
 use crate::routes::Routes;
@@ -32,19 +35,19 @@ use holdfast_worker::Operation;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     targets::routes(routes)
-        .on(&BACKUP_TARGETS, |ask| ask.host.backup_targets(ask.query))
+        .on(&BACKUP_TARGETS, |ask| backup_targets(ask.host, ask.query))
         .on(&BACKUP_TARGET, |ask| {
-            single(ObjectType::BackupTarget, "name", ask.path, |query| ask.host.backup_targets(query))
+            single(ObjectType::BackupTarget, "name", ask.path, |query| backup_targets(ask.host, query))
         })
-        .on(&ADD_BACKUP_TARGET, |ask| ask.host.add_backup_target(ask.body))
-        .on(&REMOVE_BACKUP_TARGET, |ask| ask.host.remove_backup_target(ask.path))
-        .on(&BACKUPS, |ask| ask.host.backups(ask.path, ask.query))
-        .on(&CREATE_BACKUP, |ask| ask.host.create_backup(ask.path, ask.body))
-        .on(&DELETE_BACKUP, |ask| ask.host.delete_backup(ask.path.0, ask.path.1))
-        .on(&RESTORE_BACKUP, |ask| ask.host.restore_backup(ask.path.0, ask.path.1, ask.body))
-        .on(&VERIFY_BACKUP, |ask| ask.host.verify_backup(ask.path, ask.body))
-        .on(&CHECK_BACKUP_TARGET, |ask| ask.host.check_backup_target(ask.path))
-        .on(&ACCEPT_BACKUP_LOSS, |ask| ask.host.accept_backup_loss(ask.path))
+        .on(&ADD_BACKUP_TARGET, |ask| add_backup_target(ask.host, ask.body))
+        .on(&REMOVE_BACKUP_TARGET, |ask| remove_backup_target(ask.host, ask.path))
+        .on(&BACKUPS, |ask| backups(ask.host, ask.path, ask.query))
+        .on(&CREATE_BACKUP, |ask| create_backup(ask.host, ask.path, ask.body))
+        .on(&DELETE_BACKUP, |ask| delete_backup(ask.host, ask.path.0, ask.path.1))
+        .on(&RESTORE_BACKUP, |ask| restore_backup(ask.host, ask.path.0, ask.path.1, ask.body))
+        .on(&VERIFY_BACKUP, |ask| verify_backup(ask.host, ask.path, ask.body))
+        .on(&CHECK_BACKUP_TARGET, |ask| check_backup_target(ask.host, ask.path))
+        .on(&ACCEPT_BACKUP_LOSS, |ask| accept_backup_loss(ask.host, ask.path))
 }
 
 fn selector(text: &str) -> Selector<'_> {
@@ -110,277 +113,275 @@ fn new_password() -> String {
     format!("holdfast-backup-{:032x}", u128::from_be_bytes(random))
 }
 
-impl Context {
-    /// Starts a job as a task on this host.
-    pub(super) async fn begin_backup_job(&self, job: BackupJob) -> Result<Task, ApiError> {
-        self.shared.map().check_not_tie_breaker(self.shared.host).map_err(rejected)?;
-        self.begin_backup_task(begin_command(&self.shared, Some(self.caller()), job)).await
+/// Starts a job as a task on this host.
+pub(super) async fn begin_backup_job(cx: &Context, job: BackupJob) -> Result<Task, ApiError> {
+    cx.shared.map().check_not_tie_breaker(cx.shared.host).map_err(rejected)?;
+    begin_backup_task(cx, begin_command(&cx.shared, Some(cx.caller()), job)).await
+}
+
+pub(super) async fn begin_backup_task(cx: &Context, command: BackupCommand) -> Result<Task, ApiError> {
+    let id = cx.propose(Command::Backup(command)).await?.into_task()?;
+    cx.show_new_task(id).await
+}
+
+/// Adds a backup target. Creates its repository if the request says so or has no password; a generated password is
+/// returned. Otherwise opens the existing repository.
+async fn add_backup_target(cx: Context, request: AddBackupTarget) -> Result<NewBackupTarget, ApiError> {
+    let AddBackupTarget { name, location, password, create, credentials, .. } = request;
+    let began = std::time::Instant::now();
+
+    if request.chunk_bytes.is_some() && password.is_some() && !create {
+        return Err(ApiError::new(ErrorKind::Invalid, "an existing repository keeps its chunk size")
+            .hint("omit `chunk_bytes`")
+            .field("chunk_bytes"));
+    }
+    // Only this request creates a repository. Afterwards, hosts use a folder only if the password opens one there.
+    if location.starts_with('/') {
+        cx.shared.config.paths.check_writable(cx.caller(), &location).await?;
+    }
+    if location.starts_with("sftp:") && credentials.get("known-hosts-file").is_none_or(String::is_empty) {
+        let what = "SFTP needs a file with the server's public key, to recognise the server";
+        return Err(ApiError::new(ErrorKind::Invalid, what)
+            .hint("create it with ssh-keyscan, and use `known_hosts`")
+            .field("credentials.known_hosts"));
     }
 
-    pub(super) async fn begin_backup_task(&self, command: BackupCommand) -> Result<Task, ApiError> {
-        let id = self.propose(Command::Backup(command)).await?.into_task()?;
-        self.show_new_task(id).await
-    }
+    let generated = password.is_none().then(new_password);
+    let password = password.or(generated.clone()).unwrap_or_default();
+    let created = unix_seconds();
+    let mut new = cluster::BackupTarget {
+        location,
+        password,
+        credentials,
+        created,
+        is_append_only: request.append_only,
+        bytes_per_second: request.bytes_per_second.filter(|rate| *rate > 0),
+        check_bytes: request.check_bytes.filter(|bytes| *bytes > 0),
+        chunk_bytes: request.chunk_bytes.filter(|_| cx.shared.map().format >= cluster::Format::V0_2),
+        ..Default::default()
+    };
 
-    /// Adds a backup target. Creates its repository if the request says so or has no password; a generated password is
-    /// returned. Otherwise opens the existing repository.
-    async fn add_backup_target(self, request: AddBackupTarget) -> Result<NewBackupTarget, ApiError> {
-        let AddBackupTarget { name, location, password, create, credentials, .. } = request;
-        let began = std::time::Instant::now();
+    new.password = if create {
+        holdfast_text::trim(&new.password).into()
+    } else {
+        Repository::new(&cx.shared, &name, &new).fitting_password().await?
+    };
 
-        if request.chunk_bytes.is_some() && password.is_some() && !create {
-            return Err(ApiError::new(ErrorKind::Invalid, "an existing repository keeps its chunk size")
-                .hint("omit `chunk_bytes`")
-                .field("chunk_bytes"));
-        }
-        // Only this request creates a repository. Afterwards, hosts use a folder only if the password opens one there.
-        if location.starts_with('/') {
-            self.shared.config.paths.check_writable(self.caller(), &location).await?;
-        }
-        if location.starts_with("sftp:") && credentials.get("known-hosts-file").is_none_or(String::is_empty) {
-            let what = "SFTP needs a file with the server's public key, to recognise the server";
-            return Err(ApiError::new(ErrorKind::Invalid, what)
-                .hint("create it with ssh-keyscan, and use `known_hosts`")
-                .field("credentials.known_hosts"));
-        }
-
-        let generated = password.is_none().then(new_password);
-        let password = password.or(generated.clone()).unwrap_or_default();
-        let created = unix_seconds();
-        let mut new = cluster::BackupTarget {
-            location,
-            password,
-            credentials,
-            created,
-            is_append_only: request.append_only,
-            bytes_per_second: request.bytes_per_second.filter(|rate| *rate > 0),
-            check_bytes: request.check_bytes.filter(|bytes| *bytes > 0),
-            chunk_bytes: request.chunk_bytes.filter(|_| self.shared.map().format >= cluster::Format::V0_2),
-            ..Default::default()
-        };
-
-        new.password = if create {
-            holdfast_text::trim(&new.password).into()
-        } else {
-            Repository::new(&self.shared, &name, &new).fitting_password().await?
-        };
-
-        // `last_sequence` is the number of the repository's latest backup. The trial below uses 0, because it is not known
-        // yet.
-        let add = |new: &cluster::BackupTarget, last_sequence| {
-            Command::Backup(BackupCommand::AddTarget {
-                name: name.clone(),
-                target: new.clone().into(),
-                last_sequence,
-            })
-        };
-
-        // Check the request first. Nobody could open a repository that was created for a refused one.
-        self.shared.check_membership()?;
-        holdfast_cluster::apply(&mut ClusterMap::clone(&*self.confirmed_map().await?), add(&new, 0))
-            .map_err(rejected)?;
-
-        let is_new = create || generated.is_some();
-        let is_folder = new.location.starts_with('/');
-        if is_folder && is_new && !request.force {
-            folders::check_new(&self.shared, &new.location).await?;
-        }
-
-        let repository = Repository::new(&self.shared, &name, &new).with_chunk_bytes(request.chunk_bytes);
-        let connected = repository.connect(is_new).await;
-        if is_folder && !is_new && connected.is_err() {
-            // A share that is not mounted explains the failure better.
-            folders::check_mounted(&new.location).await?;
-        }
-        let (id, backups) = connected?;
-        new.repository = id;
-        new.is_password_unconfirmed = is_new;
-        // A restore must work from a read-only target too. The cluster tries again later, and reports that failure.
-        if let Ok(visible) = Repository::new(&self.shared, &name, &new).add_visible_password().await {
-            new.password = visible;
-        }
-
-        self.propose(add(&new, backups.last().map_or(0, |backup| backup.sequence))).await?;
-        self.audit(BackupAction::TargetAdded { name: name.clone(), location: new.location.clone() });
-
-        let failed_hosts = self.survey_backup_target(&name, &new, is_new, began).await;
-        let backups = backups.len() as u64;
-        Ok(NewBackupTarget {
-            target: target(&*self.newest_map().await, &name, &new),
-            created: is_new,
-            backups,
-            failed_hosts,
-            password: generated,
+    // `last_sequence` is the number of the repository's latest backup. The trial below uses 0, because it is not known
+    // yet.
+    let add = |new: &cluster::BackupTarget, last_sequence| {
+        Command::Backup(BackupCommand::AddTarget {
+            name: name.clone(),
+            target: new.clone().into(),
+            last_sequence,
         })
+    };
+
+    // Check the request first. Nobody could open a repository that was created for a refused one.
+    cx.shared.check_membership()?;
+    holdfast_cluster::apply(&mut ClusterMap::clone(&*cx.confirmed_map().await?), add(&new, 0))
+        .map_err(rejected)?;
+
+    let is_new = create || generated.is_some();
+    let is_folder = new.location.starts_with('/');
+    if is_folder && is_new && !request.force {
+        folders::check_new(&cx.shared, &new.location).await?;
     }
 
-    /// Starts the task that restores a backup as a new object, or over the original if `request.in_place` is set.
-    async fn restore(
-        &self,
-        target: String,
-        backup: String,
-        request: RestoreBackup,
-    ) -> Result<Task, ApiError> {
-        let map = self.newest_map().await;
-        let manifest = Repository::find(&self.shared, &map, &target)?
-            .ask(Operation::Manifest { backup: backup.clone() })
-            .await?;
-        if request.in_place {
-            return self.restore_in_place(target, backup, &manifest, request).await;
-        }
-
-        let accept_loss = request.accept_loss;
-        let name = request.name.clone().ok_or_else(|| {
-            ApiError::new(ErrorKind::Invalid, "the new object has no name")
-                .hint("give one, or restore in place")
-        })?;
-        let what = format!("restore backup {backup:.8} as {name}");
-        let task = self.new_task(&map, what.clone()).into();
-
-        let new = restored(&map, &manifest, name, &request)?;
-        let now = unix_seconds();
-        let to = match &new {
-            Restored::Vm(vm, ..) => Object::Vm(vm.name.clone()),
-            Restored::Volume(volume, _) => Object::Volume(volume.name.clone()),
-            Restored::Image(image) => Object::Image(image.name.clone()),
-        };
-        let command = BackupCommand::Restore { target: target.clone(), backup, new, accept_loss, task, now };
-
-        // Unless forced, refuse a restore after which the policies would delete backups of the VM. That check needs the
-        // resulting map.
-        if !request.force {
-            let mut after = ClusterMap::clone(&map);
-            // The proposal explains a rejection.
-            if cluster::apply(&mut after, Command::Backup(command.clone())).is_ok() {
-                losses::check_restore(&self.shared, &map, &after, &target).await?;
-            }
-        }
-
-        let task = self.begin_backup_task(command).await?;
-        self.audit(BackupAction::Restoring { to, task: task.id, work: what });
-        Ok(task)
+    let repository = Repository::new(&cx.shared, &name, &new).with_chunk_bytes(request.chunk_bytes);
+    let connected = repository.connect(is_new).await;
+    if is_folder && !is_new && connected.is_err() {
+        // A share that is not mounted explains the failure better.
+        folders::check_mounted(&new.location).await?;
+    }
+    let (id, backups) = connected?;
+    new.repository = id;
+    new.is_password_unconfirmed = is_new;
+    // A restore must work from a read-only target too. The cluster tries again later, and reports that failure.
+    if let Ok(visible) = Repository::new(&cx.shared, &name, &new).add_visible_password().await {
+        new.password = visible;
     }
 
-    async fn backup_targets(self, query: ListQuery) -> Result<List<BackupTarget>, ApiError> {
-        let map = self.newest_map().await;
-        let all = map.backup_targets.iter().map(|(name, its)| match self.limit() {
-            Some(_) => BackupTarget { name: name.clone(), ..BackupTarget::default() },
-            None => target(&map, name, its),
-        });
-        query.page(all.collect(), map.version, |target: &BackupTarget| target.name.clone())
+    cx.propose(add(&new, backups.last().map_or(0, |backup| backup.sequence))).await?;
+    cx.audit(BackupAction::TargetAdded { name: name.clone(), location: new.location.clone() });
+
+    let failed_hosts = survey_backup_target(&cx, &name, &new, is_new, began).await;
+    let backups = backups.len() as u64;
+    Ok(NewBackupTarget {
+        target: target(&*cx.newest_map().await, &name, &new),
+        created: is_new,
+        backups,
+        failed_hosts,
+        password: generated,
+    })
+}
+
+/// Starts the task that restores a backup as a new object, or over the original if `request.in_place` is set.
+async fn restore(
+    cx: &Context,
+    target: String,
+    backup: String,
+    request: RestoreBackup,
+) -> Result<Task, ApiError> {
+    let map = cx.newest_map().await;
+    let manifest = Repository::find(&cx.shared, &map, &target)?
+        .ask(Operation::Manifest { backup: backup.clone() })
+        .await?;
+    if request.in_place {
+        return restore_in_place(cx, target, backup, &manifest, request).await;
     }
 
-    async fn remove_backup_target(self, name: String) -> Result<BackupChange, ApiError> {
-        let losses = self.change_backups(BackupCommand::RemoveTarget { name: name.clone() }).await?;
-        self.audit(BackupAction::TargetRemoved { name });
-        Ok(BackupChange { policy: None, losses })
-    }
+    let accept_loss = request.accept_loss;
+    let name = request.name.clone().ok_or_else(|| {
+        ApiError::new(ErrorKind::Invalid, "the new object has no name")
+            .hint("give one, or restore in place")
+    })?;
+    let what = format!("restore backup {backup:.8} as {name}");
+    let task = cx.new_task(&map, what.clone()).into();
 
-    /// Reads the list from the repository. It includes the backups of other clusters.
-    async fn backups(self, target: String, query: ListQuery) -> Result<List<Backup>, ApiError> {
-        let map = self.newest_map().await;
-        let repository = Repository::find(&self.shared, &map, &target)?;
-        let mut all = repository.show_all().await?;
-        let visible = self.visible(&map);
-        all.retain(|(_, vm)| vm.map_or(visible.is_everything(), |vm| visible.has(Subject::Vm(vm))));
-        let all = all.into_iter().map(|(backup, _)| backup).collect();
-        query.page(all, map.version, |backup: &Backup| format!("{:020}{}", backup.sequence, backup.id))
-    }
+    let new = restored(&map, &manifest, name, &request)?;
+    let now = unix_seconds();
+    let to = match &new {
+        Restored::Vm(vm, ..) => Object::Vm(vm.name.clone()),
+        Restored::Volume(volume, _) => Object::Volume(volume.name.clone()),
+        Restored::Image(image) => Object::Image(image.name.clone()),
+    };
+    let command = BackupCommand::Restore { target: target.clone(), backup, new, accept_loss, task, now };
 
-    pub(super) async fn create_backup(self, target: String, request: CreateBackup) -> Result<Task, ApiError> {
-        let map = self.newest_map().await;
-        let name = &request.name;
-        let subject = match self.limit() {
-            // A limited role may back up only VMs, because it could not see the backup of a single volume.
-            Some(_) => {
-                let text = name.strip_prefix("vm:").unwrap_or(name);
-                let with_id = self.visible_vms(&map).find(|vm| selector(text) == Selector::Id(vm.id.0));
-                Subject::Vm(self.find_vm(&map, with_id.map_or(text, |vm| &vm.name))?.id)
-            }
-            None => find_subject(&map, name)?,
-        };
-        // A task would fail for the same reason, and its failure would delay the next scheduled backup.
-        if let Subject::Vm(id) = subject
-            && let Some(vm) = map.vms.get(&id)
-        {
-            map.check_import_is_over(vm).map_err(rejected)?;
-        }
-        if matches!(subject, Subject::Image(_)) && !map.has_data_to_back_up(subject) {
-            let name = map.name_of(subject).unwrap_or_default().into();
-            return Err(rejected(cluster::CommandError::ImageUnfinished { name }));
-        }
-        check_backup(&map, &self.caller().rights, (subject, &target), unix_seconds()).map_err(denied)?;
-        let work = BackupWork::Store { subject, is_scheduled: false };
-        let task = self.begin_backup_job(BackupJob { target, work }).await?;
-        self.audit(BackupAction::Requested {
-            of: object_of(&self.shared.map(), subject),
-            task: task.id,
-            work: task.description.clone(),
-        });
-        Ok(task)
-    }
-
-    async fn delete_backup(self, target: String, backup: String) -> Result<(), ApiError> {
-        let map = self.newest_map().await;
-        let repository = Repository::find(&self.shared, &map, &target)?;
-        repository.check_may_delete()?;
-        let Some(ids) = repository.ids_of(&backup).await? else {
-            return Err(ApiError::not_found(ObjectType::Backup, &backup)
-                .see(format!("/v1/backup-targets/{target}/backups")));
-        };
-        // Forget the backups in the map first, so that the daily check does not report them as missing.
-        let forget = |backup| SingleCommand::Backup(BackupCommand::Forget { backup });
-        self.propose_together(ids.iter().cloned().map(forget).collect(), drop).await?;
-        repository.release(&ids).await;
-        repository.ask::<()>(Operation::Forget { backups: vec![backup.clone()] }).await?;
-        self.audit(BackupAction::Deleted { backup, target });
-        Ok(())
-    }
-
-    async fn restore_backup(
-        self,
-        target: String,
-        backup: String,
-        request: RestoreBackup,
-    ) -> Result<Task, ApiError> {
-        self.restore(target, backup, request).await
-    }
-
-    async fn verify_backup(self, target: String, request: VerifyBackup) -> Result<Task, ApiError> {
-        // Refuse a wrong request here. As a failed task, it would raise an alarm.
-        let map = self.newest_map().await;
-        let listed = Repository::find(&self.shared, &map, &target)?.show_all().await;
-        let is_recorded = map.last_backups(&target).next().is_some()
-            || map
-                .backup_targets
-                .get(&target)
-                .is_some_and(|its| its.damage.is_some() || !its.ledger.kept().is_empty());
-
-        match (listed, &request.backup) {
-            (Ok(all), Some(id)) if all.iter().all(|(backup, _)| backup.id != *id) => {
-                Err(ApiError::not_found(ObjectType::Backup, id))
-            }
-            (Ok(all), None) if all.is_empty() && !is_recorded => {
-                let what = format!("backup target {target} has no backup yet");
-                Err(ApiError::new(ErrorKind::NotFound, what).hint("`holdfast backup create NAME` stores one"))
-            }
-            _ => {
-                self.begin_backup_job(BackupJob {
-                    target,
-                    work: BackupWork::Verify { backup: request.backup },
-                })
-                .await
-            }
+    // Unless forced, refuse a restore after which the policies would delete backups of the VM. That check needs the
+    // resulting map.
+    if !request.force {
+        let mut after = ClusterMap::clone(&map);
+        // The proposal explains a rejection.
+        if cluster::apply(&mut after, Command::Backup(command.clone())).is_ok() {
+            losses::check_restore(&cx.shared, &map, &after, &target).await?;
         }
     }
 
-    async fn accept_backup_loss(self, target: String) -> Result<(), ApiError> {
-        self.propose(Command::Backup(BackupCommand::AcceptLoss { target: target.clone() })).await?;
-        self.audit(BackupAction::LossAccepted { target });
-        Ok(())
-    }
+    let task = begin_backup_task(cx, command).await?;
+    cx.audit(BackupAction::Restoring { to, task: task.id, work: what });
+    Ok(task)
+}
 
-    async fn check_backup_target(self, target: String) -> Result<Task, ApiError> {
-        self.begin_backup_job(BackupJob { target, work: BackupWork::Check }).await
+async fn backup_targets(cx: Context, query: ListQuery) -> Result<List<BackupTarget>, ApiError> {
+    let map = cx.newest_map().await;
+    let all = map.backup_targets.iter().map(|(name, its)| match cx.limit() {
+        Some(_) => BackupTarget { name: name.clone(), ..BackupTarget::default() },
+        None => target(&map, name, its),
+    });
+    query.page(all.collect(), map.version, |target: &BackupTarget| target.name.clone())
+}
+
+async fn remove_backup_target(cx: Context, name: String) -> Result<BackupChange, ApiError> {
+    let losses = change_backups(&cx, BackupCommand::RemoveTarget { name: name.clone() }).await?;
+    cx.audit(BackupAction::TargetRemoved { name });
+    Ok(BackupChange { policy: None, losses })
+}
+
+/// Reads the list from the repository. It includes the backups of other clusters.
+async fn backups(cx: Context, target: String, query: ListQuery) -> Result<List<Backup>, ApiError> {
+    let map = cx.newest_map().await;
+    let repository = Repository::find(&cx.shared, &map, &target)?;
+    let mut all = repository.show_all().await?;
+    let visible = cx.visible(&map);
+    all.retain(|(_, vm)| vm.map_or(visible.is_everything(), |vm| visible.has(Subject::Vm(vm))));
+    let all = all.into_iter().map(|(backup, _)| backup).collect();
+    query.page(all, map.version, |backup: &Backup| format!("{:020}{}", backup.sequence, backup.id))
+}
+
+pub(super) async fn create_backup(cx: Context, target: String, request: CreateBackup) -> Result<Task, ApiError> {
+    let map = cx.newest_map().await;
+    let name = &request.name;
+    let subject = match cx.limit() {
+        // A limited role may back up only VMs, because it could not see the backup of a single volume.
+        Some(_) => {
+            let text = name.strip_prefix("vm:").unwrap_or(name);
+            let with_id = cx.visible_vms(&map).find(|vm| selector(text) == Selector::Id(vm.id.0));
+            Subject::Vm(cx.find_vm(&map, with_id.map_or(text, |vm| &vm.name))?.id)
+        }
+        None => find_subject(&map, name)?,
+    };
+    // A task would fail for the same reason, and its failure would delay the next scheduled backup.
+    if let Subject::Vm(id) = subject
+        && let Some(vm) = map.vms.get(&id)
+    {
+        map.check_import_is_over(vm).map_err(rejected)?;
     }
+    if matches!(subject, Subject::Image(_)) && !map.has_data_to_back_up(subject) {
+        let name = map.name_of(subject).unwrap_or_default().into();
+        return Err(rejected(cluster::CommandError::ImageUnfinished { name }));
+    }
+    check_backup(&map, &cx.caller().rights, (subject, &target), unix_seconds()).map_err(denied)?;
+    let work = BackupWork::Store { subject, is_scheduled: false };
+    let task = begin_backup_job(&cx, BackupJob { target, work }).await?;
+    cx.audit(BackupAction::Requested {
+        of: object_of(&cx.shared.map(), subject),
+        task: task.id,
+        work: task.description.clone(),
+    });
+    Ok(task)
+}
+
+async fn delete_backup(cx: Context, target: String, backup: String) -> Result<(), ApiError> {
+    let map = cx.newest_map().await;
+    let repository = Repository::find(&cx.shared, &map, &target)?;
+    repository.check_may_delete()?;
+    let Some(ids) = repository.ids_of(&backup).await? else {
+        return Err(ApiError::not_found(ObjectType::Backup, &backup)
+            .see(format!("/v1/backup-targets/{target}/backups")));
+    };
+    // Forget the backups in the map first, so that the daily check does not report them as missing.
+    let forget = |backup| SingleCommand::Backup(BackupCommand::Forget { backup });
+    cx.propose_together(ids.iter().cloned().map(forget).collect(), drop).await?;
+    repository.release(&ids).await;
+    repository.ask::<()>(Operation::Forget { backups: vec![backup.clone()] }).await?;
+    cx.audit(BackupAction::Deleted { backup, target });
+    Ok(())
+}
+
+async fn restore_backup(
+    cx: Context,
+    target: String,
+    backup: String,
+    request: RestoreBackup,
+) -> Result<Task, ApiError> {
+    restore(&cx, target, backup, request).await
+}
+
+async fn verify_backup(cx: Context, target: String, request: VerifyBackup) -> Result<Task, ApiError> {
+    // Refuse a wrong request here. As a failed task, it would raise an alarm.
+    let map = cx.newest_map().await;
+    let listed = Repository::find(&cx.shared, &map, &target)?.show_all().await;
+    let is_recorded = map.last_backups(&target).next().is_some()
+        || map
+            .backup_targets
+            .get(&target)
+            .is_some_and(|its| its.damage.is_some() || !its.ledger.kept().is_empty());
+
+    match (listed, &request.backup) {
+        (Ok(all), Some(id)) if all.iter().all(|(backup, _)| backup.id != *id) => {
+            Err(ApiError::not_found(ObjectType::Backup, id))
+        }
+        (Ok(all), None) if all.is_empty() && !is_recorded => {
+            let what = format!("backup target {target} has no backup yet");
+            Err(ApiError::new(ErrorKind::NotFound, what).hint("`holdfast backup create NAME` stores one"))
+        }
+        _ => {
+            begin_backup_job(&cx, BackupJob {
+                target,
+                work: BackupWork::Verify { backup: request.backup },
+            })
+            .await
+        }
+    }
+}
+
+async fn accept_backup_loss(cx: Context, target: String) -> Result<(), ApiError> {
+    cx.propose(Command::Backup(BackupCommand::AcceptLoss { target: target.clone() })).await?;
+    cx.audit(BackupAction::LossAccepted { target });
+    Ok(())
+}
+
+async fn check_backup_target(cx: Context, target: String) -> Result<Task, ApiError> {
+    begin_backup_job(&cx, BackupJob { target, work: BackupWork::Check }).await
 }

@@ -18,38 +18,36 @@ use std::net::SocketAddr;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&CERTIFICATE, |ask| ask.host.certificate())
-        .on(&SET_CERTIFICATE, |ask| ask.host.set_certificate(ask.body))
-        .on(&REMOVE_CERTIFICATE, |ask| ask.host.remove_certificate())
+        .on(&CERTIFICATE, |ask| certificate(ask.host))
+        .on(&SET_CERTIFICATE, |ask| set_certificate(ask.host, ask.body))
+        .on(&REMOVE_CERTIFICATE, |ask| remove_certificate(ask.host))
 }
 
-impl Context {
-    async fn certificate(self) -> Result<CertificateStatus, ApiError> {
-        let map = self.newest_map().await;
-        Ok(certificate_status(map.console_certificate.as_deref(), self.shared.config.api_address()))
-    }
+async fn certificate(cx: Context) -> Result<CertificateStatus, ApiError> {
+    let map = cx.newest_map().await;
+    Ok(certificate_status(map.console_certificate.as_deref(), cx.shared.config.api_address()))
+}
 
-    async fn set_certificate(self, request: SetCertificate) -> Result<CertificateStatus, ApiError> {
-        let certificate = validated(&request)?;
-        let name = &certificate.name;
-        let until = format_utc(certificate.expires.as_millis());
-        let installed = AccessAction::CertificateInstalled { name: name.clone(), until };
-        self.propose(Command::Access(AccessCommand::SetConsoleCertificate {
-            certificate: Some(certificate.into()),
-        }))
-        .await?;
-        self.audit(installed);
-        self.certificate().await
-    }
+async fn set_certificate(cx: Context, request: SetCertificate) -> Result<CertificateStatus, ApiError> {
+    let certificate = validated(&request)?;
+    let name = &certificate.name;
+    let until = format_utc(certificate.expires.as_millis());
+    let installed = AccessAction::CertificateInstalled { name: name.clone(), until };
+    cx.propose(Command::Access(AccessCommand::SetConsoleCertificate {
+        certificate: Some(certificate.into()),
+    }))
+    .await?;
+    cx.audit(installed);
+    self::certificate(cx).await
+}
 
-    /// Removes the certificate. Succeeds if none is installed.
-    async fn remove_certificate(self) -> Result<(), ApiError> {
-        if let Some(old) = &self.confirmed_map().await?.console_certificate {
-            self.propose(Command::Access(AccessCommand::SetConsoleCertificate { certificate: None })).await?;
-            self.audit(AccessAction::CertificateRemoved { name: old.name.clone() });
-        }
-        Ok(())
+/// Removes the certificate. Succeeds if none is installed.
+async fn remove_certificate(cx: Context) -> Result<(), ApiError> {
+    if let Some(old) = &cx.confirmed_map().await?.console_certificate {
+        cx.propose(Command::Access(AccessCommand::SetConsoleCertificate { certificate: None })).await?;
+        cx.audit(AccessAction::CertificateRemoved { name: old.name.clone() });
     }
+    Ok(())
 }
 
 /// Serves the certificate of this host's map, until consensus ends.

@@ -24,101 +24,99 @@ pub(super) const IN_NEW_VM: &str = "cloud_init.";
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&CLOUD_INIT, |ask| ask.host.show_cloud_init(ask.path))
-        .on(&USER_DATA, |ask| ask.host.show_user_data(ask.path))
-        .on(&SET_CLOUD_INIT, |ask| ask.host.set_cloud_init(ask.path, ask.body))
+        .on(&CLOUD_INIT, |ask| show_cloud_init(ask.host, ask.path))
+        .on(&USER_DATA, |ask| show_user_data(ask.host, ask.path))
+        .on(&SET_CLOUD_INIT, |ask| set_cloud_init(ask.host, ask.path, ask.body))
 }
 
-impl Context {
-    async fn show_cloud_init(self, name: String) -> Result<VmCloudInit, ApiError> {
-        let map = self.newest_map().await;
-        let vm = self.find_vm(&map, &name)?;
-        let volume = vm.seed().and_then(|disk| map.volumes.get(&disk.volume));
-        let shown = self.seed_of(vm).await?.map(without_secrets).unwrap_or_default();
-        Ok(VmCloudInit { volume: volume.map(|volume| volume.name.clone()), ..shown })
+async fn show_cloud_init(cx: Context, name: String) -> Result<VmCloudInit, ApiError> {
+    let map = cx.newest_map().await;
+    let vm = cx.find_vm(&map, &name)?;
+    let volume = vm.seed().and_then(|disk| map.volumes.get(&disk.volume));
+    let shown = seed_of(&cx, vm).await?.map(without_secrets).unwrap_or_default();
+    Ok(VmCloudInit { volume: volume.map(|volume| volume.name.clone()), ..shown })
+}
+
+async fn show_user_data(cx: Context, name: String) -> Result<UserData, ApiError> {
+    let map = cx.newest_map().await;
+    let seed = seed_of(&cx, cx.find_vm(&map, &name)?).await?;
+    let data = seed.map(FirstBoot::from).unwrap_or_default();
+    Ok(UserData { user_data: data.custom_user_data().map(String::from) })
+}
+
+async fn set_cloud_init(cx: Context, name: String, request: CloudInit) -> Result<VmCloudInit, ApiError> {
+    let map = cx.newest_map().await;
+    let vm = cx.find_vm(&map, &name)?;
+    let network = vm.spec.interfaces.first().map(|first| first.network.as_str());
+    check_one_login(&request, "")?;
+    let wanted = first_boot(request, network, "")?;
+
+    let old = seed_of(&cx, vm).await?;
+    replace_seed(&cx, &map, vm, old, wanted).await
+}
+
+/// Adapts the seed to the new MAC addresses of the VM `name`. Returns a warning that says what the guest will do.
+pub(super) async fn renew_seed(cx: &Context, name: &str) -> Option<String> {
+    let map = cx.newest_map().await;
+    let vm = map.vm_named(name)?;
+    let by_hand = |why: &str| {
+        let step = cx.admins_step(&format!(
+            "run `holdfast vm cloud-init set {name}` with the options that should stay"
+        ));
+        format!(
+            "The guest may have no network, because its cloud-init data is for the old MAC addresses: {why}; {step}."
+        )
+    };
+
+    let old = match seed_of(cx, vm).await {
+        Ok(old) => old?,
+        Err(error) => return Some(by_hand(&error.to_string())),
+    };
+    match SeedRenewal::of(&map, vm, &old) {
+        SeedRenewal::Needless => None,
+        SeedRenewal::RepeatsUserData => Some(by_hand("a renewal runs the user-data again")),
+        SeedRenewal::Automatic => Some(match replace_seed(cx, &map, vm, Some(old.clone()), old.into()).await {
+            Ok(_) => "The guest applies its cloud-init data again for the new MAC addresses, and makes new SSH host keys.".into(),
+            Err(error) => by_hand(&error.to_string()),
+        }),
     }
+}
 
-    async fn show_user_data(self, name: String) -> Result<UserData, ApiError> {
-        let map = self.newest_map().await;
-        let seed = self.seed_of(self.find_vm(&map, &name)?).await?;
-        let data = seed.map(FirstBoot::from).unwrap_or_default();
-        Ok(UserData { user_data: data.custom_user_data().map(String::from) })
+async fn replace_seed(
+    cx: &Context,
+    map: &ClusterMap,
+    vm: &Vm,
+    old: Option<Seed>,
+    wanted: FirstBoot,
+) -> Result<VmCloudInit, ApiError> {
+    let SeedChange { command, image } =
+        change_seed(map, vm, old.as_ref(), wanted, unix_seconds()).map_err(|why| explain(map, why))?;
+    let SingleResult::Volume(volume) = cx.propose_atomically(vec![command]).await? else {
+        return Err(unexpected_result());
+    };
+
+    let new = Seed::read(&image);
+    if new != old {
+        seeds::write(&cx.shared, volume, image).await?;
+        cx.audit(VmEvent::Changed { settings: "new cloud-init data".into() }.of(&vm.name));
     }
+    let volume = cx.newest_map().await.volumes.get(&volume).map(|volume| volume.name.clone());
+    Ok(VmCloudInit { volume, ..new.map(without_secrets).unwrap_or_default() })
+}
 
-    async fn set_cloud_init(self, name: String, request: CloudInit) -> Result<VmCloudInit, ApiError> {
-        let map = self.newest_map().await;
-        let vm = self.find_vm(&map, &name)?;
-        let network = vm.spec.interfaces.first().map(|first| first.network.as_str());
-        check_one_login(&request, "")?;
-        let wanted = first_boot(request, network, "")?;
-
-        let old = self.seed_of(vm).await?;
-        self.replace_seed(&map, vm, old, wanted).await
+/// Returns the VM's seed, or `None` if it has none or the volume has other content.
+async fn seed_of(cx: &Context, vm: &Vm) -> Result<Option<Seed>, ApiError> {
+    match vm.seed() {
+        None => Ok(None),
+        Some(_) if vm.creation_task.is_some() => Err(rejected(vm.unfinished_error())),
+        Some(disk) => seeds::read(&cx.shared, disk.volume).await,
     }
+}
 
-    /// Adapts the seed to the new MAC addresses of the VM `name`. Returns a warning that says what the guest will do.
-    pub(super) async fn renew_seed(&self, name: &str) -> Option<String> {
-        let map = self.newest_map().await;
-        let vm = map.vm_named(name)?;
-        let by_hand = |why: &str| {
-            let step = self.admins_step(&format!(
-                "run `holdfast vm cloud-init set {name}` with the options that should stay"
-            ));
-            format!(
-                "The guest may have no network, because its cloud-init data is for the old MAC addresses: {why}; {step}."
-            )
-        };
-
-        let old = match self.seed_of(vm).await {
-            Ok(old) => old?,
-            Err(error) => return Some(by_hand(&error.to_string())),
-        };
-        match SeedRenewal::of(&map, vm, &old) {
-            SeedRenewal::Needless => None,
-            SeedRenewal::RepeatsUserData => Some(by_hand("a renewal runs the user-data again")),
-            SeedRenewal::Automatic => Some(match self.replace_seed(&map, vm, Some(old.clone()), old.into()).await {
-                Ok(_) => "The guest applies its cloud-init data again for the new MAC addresses, and makes new SSH host keys.".into(),
-                Err(error) => by_hand(&error.to_string()),
-            }),
-        }
-    }
-
-    async fn replace_seed(
-        &self,
-        map: &ClusterMap,
-        vm: &Vm,
-        old: Option<Seed>,
-        wanted: FirstBoot,
-    ) -> Result<VmCloudInit, ApiError> {
-        let SeedChange { command, image } =
-            change_seed(map, vm, old.as_ref(), wanted, unix_seconds()).map_err(|why| explain(map, why))?;
-        let SingleResult::Volume(volume) = self.propose_atomically(vec![command]).await? else {
-            return Err(unexpected_result());
-        };
-
-        let new = Seed::read(&image);
-        if new != old {
-            seeds::write(&self.shared, volume, image).await?;
-            self.audit(VmEvent::Changed { settings: "new cloud-init data".into() }.of(&vm.name));
-        }
-        let volume = self.newest_map().await.volumes.get(&volume).map(|volume| volume.name.clone());
-        Ok(VmCloudInit { volume, ..new.map(without_secrets).unwrap_or_default() })
-    }
-
-    /// Returns the VM's seed, or `None` if it has none or the volume has other content.
-    async fn seed_of(&self, vm: &Vm) -> Result<Option<Seed>, ApiError> {
-        match vm.seed() {
-            None => Ok(None),
-            Some(_) if vm.creation_task.is_some() => Err(rejected(vm.unfinished_error())),
-            Some(disk) => seeds::read(&self.shared, disk.volume).await,
-        }
-    }
-
-    /// Returns the configuration on the seed of an original that has never run.
-    pub(super) async fn unapplied(&self, seed: Option<VolumeId>) -> Result<Option<FirstBoot>, ApiError> {
-        let Some(volume) = seed else { return Ok(None) };
-        Ok(seeds::read(&self.shared, volume).await?.map(FirstBoot::from))
-    }
+/// Returns the configuration on the seed of an original that has never run.
+pub(super) async fn unapplied(cx: &Context, seed: Option<VolumeId>) -> Result<Option<FirstBoot>, ApiError> {
+    let Some(volume) = seed else { return Ok(None) };
+    Ok(seeds::read(&cx.shared, volume).await?.map(FirstBoot::from))
 }
 
 fn without_secrets(seed: Seed) -> VmCloudInit {

@@ -8,22 +8,20 @@ use holdfast_cluster::{ClusterMap, Command, GuestCpu, Host, HostCommand, HostCpu
 use holdfast_events::ClusterAction;
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&CPUS, |ask| ask.host.cpus()).on(&UPDATE_CPU_BASELINES, |ask| ask.host.update_cpu_baselines())
+    routes.on(&CPUS, |ask| cpus(ask.host)).on(&UPDATE_CPU_BASELINES, |ask| update_cpu_baselines(ask.host))
 }
 
-impl Context {
-    async fn cpus(self) -> Result<Cpus, ApiError> {
-        Ok(show(&self.shared.map()))
-    }
+async fn cpus(cx: Context) -> Result<Cpus, ApiError> {
+    Ok(show(&cx.shared.map()))
+}
 
-    async fn update_cpu_baselines(self) -> Result<Cpus, ApiError> {
-        self.propose(Command::Host(HostCommand::UpdateCpuBaselines)).await?;
-        let cpus = show(&*self.newest_map().await);
-        self.audit(ClusterAction::CpuBaselinesSet {
-            models: cpus.baselines.iter().map(|it| it.model.clone()).collect(),
-        });
-        Ok(cpus)
-    }
+async fn update_cpu_baselines(cx: Context) -> Result<Cpus, ApiError> {
+    cx.propose(Command::Host(HostCommand::UpdateCpuBaselines)).await?;
+    let cpus = show(&*cx.newest_map().await);
+    cx.audit(ClusterAction::CpuBaselinesSet {
+        models: cpus.baselines.iter().map(|it| it.model.clone()).collect(),
+    });
+    Ok(cpus)
 }
 
 fn show(map: &ClusterMap) -> Cpus {

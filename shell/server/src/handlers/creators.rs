@@ -17,67 +17,65 @@ const REPLACE_CHAP_SECRET: &str = "holdfast chap set --user USER --secret-file F
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&CREDENTIALS, |ask| ask.host.credentials(ask.query))
-        .on(&ADOPT_CREDENTIAL, |ask| ask.host.adopt_credential(ask.body))
+        .on(&CREDENTIALS, |ask| credentials(ask.host, ask.query))
+        .on(&ADOPT_CREDENTIAL, |ask| adopt_credential(ask.host, ask.body))
 }
 
-impl Context {
-    /// Creates a credential in the caller's name, and returns a map that includes it.
-    pub(super) async fn issue(&self, new: NewCredential) -> Result<Arc<ClusterMap>, ApiError> {
-        // This also brings the map up to date, whose format decides whether the creator is recorded.
-        self.confirm_caller().await?;
-        let map = self.shared.map();
-        self.propose(new.command(map.format, self.as_creator(&map)?)).await?;
-        Ok(self.newest_map().await)
+/// Creates a credential in the caller's name, and returns a map that includes it.
+pub(super) async fn issue(cx: &Context, new: NewCredential) -> Result<Arc<ClusterMap>, ApiError> {
+    // This also brings the map up to date, whose format decides whether the creator is recorded.
+    cx.confirm_caller().await?;
+    let map = cx.shared.map();
+    cx.propose(new.command(map.format, as_creator(cx, &map)?)).await?;
+    Ok(cx.newest_map().await)
+}
+
+fn as_creator(cx: &Context, map: &ClusterMap) -> Result<Creator, ApiError> {
+    let caller = cx.caller();
+    let hash_of = |id: &String| {
+        let mut hashes = map.api_tokens.values().map(|token| token.hash);
+        hashes.find(|hash| token_id(&hash.0) == *id).ok_or_else(no_longer_valid)
+    };
+    Ok(Creator {
+        person: caller.login.as_ref().map(|login| login.person.clone()),
+        token: caller.token.as_ref().map(hash_of).transpose()?,
+        ..Creator::named(&caller.who, unix_seconds())
+    })
+}
+
+async fn adopt_credential(cx: Context, AdoptCredential { kind, name }: AdoptCredential) -> Result<(), ApiError> {
+    let map = cx.confirmed_map().await?;
+    let is_meant = |(_, it): &(Credential, api::Credential)| it.kind == kind && it.name == name;
+    let mut all = map.credentials().filter_map(|it| shown(&map, &it).map(|listed| (it, listed)));
+    let (credential, listed) = all.find(is_meant).ok_or_else(|| {
+        // The message omits the input, which may be a token itself.
+        ApiError::new(ErrorKind::NotFound, "no credential has this kind and name")
+            .hint("list them with `holdfast credential ls`")
+    })?;
+
+    // An unconfirmed upgrade knows no creators. The proposal is then refused with the better hint.
+    let adopter = as_creator(&cx, &map)?;
+    if map.format >= Format::V0_2 && !map.may_adopt(&adopter) {
+        let what =
+            format!("{} cannot adopt anything, because their own access is orphaned", adopter.actor);
+        return Err(ApiError::new(ErrorKind::Refused, what)
+            .hint("run this as root on a host, or ask an admin whose access is not orphaned"));
     }
 
-    fn as_creator(&self, map: &ClusterMap) -> Result<Creator, ApiError> {
-        let caller = self.caller();
-        let hash_of = |id: &String| {
-            let mut hashes = map.api_tokens.values().map(|token| token.hash);
-            hashes.find(|hash| token_id(&hash.0) == *id).ok_or_else(no_longer_valid)
-        };
-        Ok(Creator {
-            person: caller.login.as_ref().map(|login| login.person.clone()),
-            token: caller.token.as_ref().map(hash_of).transpose()?,
-            ..Creator::named(&caller.who, unix_seconds())
-        })
-    }
+    cx.propose(adopter.adopt(&map, credential)).await?;
+    cx.audit(AccessAction::CredentialAdopted { kind, name, departed: listed.departed });
+    cx.newest_map().await;
+    Ok(())
+}
 
-    async fn adopt_credential(self, AdoptCredential { kind, name }: AdoptCredential) -> Result<(), ApiError> {
-        let map = self.confirmed_map().await?;
-        let is_meant = |(_, it): &(Credential, api::Credential)| it.kind == kind && it.name == name;
-        let mut all = map.credentials().filter_map(|it| shown(&map, &it).map(|listed| (it, listed)));
-        let (credential, listed) = all.find(is_meant).ok_or_else(|| {
-            // The message omits the input, which may be a token itself.
-            ApiError::new(ErrorKind::NotFound, "no credential has this kind and name")
-                .hint("list them with `holdfast credential ls`")
-        })?;
-
-        // An unconfirmed upgrade knows no creators. The proposal is then refused with the better hint.
-        let adopter = self.as_creator(&map)?;
-        if map.format >= Format::V0_2 && !map.may_adopt(&adopter) {
-            let what =
-                format!("{} cannot adopt anything, because their own access is orphaned", adopter.actor);
-            return Err(ApiError::new(ErrorKind::Refused, what)
-                .hint("run this as root on a host, or ask an admin whose access is not orphaned"));
-        }
-
-        self.propose(adopter.adopt(&map, credential)).await?;
-        self.audit(AccessAction::CredentialAdopted { kind, name, departed: listed.departed });
-        self.newest_map().await;
-        Ok(())
-    }
-
-    async fn credentials(self, query: ListQuery) -> Result<List<api::Credential>, ApiError> {
-        let map = self.newest_map().await;
-        let all = map.credentials().filter_map(|credential| shown(&map, &credential)).collect();
-        let key = |it: &api::Credential| match it.name.parse::<u64>() {
-            Ok(id) => format!("{} {id:020} {}", it.kind, it.name),
-            Err(_) => format!("{} {}", it.kind, it.name),
-        };
-        query.page(all, map.version, key)
-    }
+async fn credentials(cx: Context, query: ListQuery) -> Result<List<api::Credential>, ApiError> {
+    let map = cx.newest_map().await;
+    let all = map.credentials().filter_map(|credential| shown(&map, &credential)).collect();
+    let key = |it: &api::Credential| match it.name.parse::<u64>() {
+        Ok(id) => format!("{} {id:020} {}", it.kind, it.name),
+        Err(_) => format!("{} {}", it.kind, it.name),
+    };
+    query.page(all, map.version, key)
 }
 
 /// Returns the name of a credential's creator, if it is recorded.

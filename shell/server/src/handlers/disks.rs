@@ -1,5 +1,8 @@
 //! API handlers for disks.
 
+use super::preparing::map_and_preparing_disks;
+use super::lost::declare_lost;
+use holdfast_control::reports::PreparingDisk;
 use crate::context::Context;
 use crate::routes::Routes;
 use futures::FutureExt;
@@ -16,7 +19,6 @@ use holdfast_cluster::{
 use holdfast_control::Shared;
 use holdfast_control::config::LocalDisk;
 use holdfast_control::disks::new_disk::{DiskRefused, DiskSpec, RefusedReason, new_disk_id};
-use holdfast_control::disks::preparing::PreparingDisk;
 use holdfast_control::disks::{DiskService, identify, may_empty};
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::system::path_job;
@@ -36,204 +38,202 @@ const TURN_WAIT: Duration = Duration::from_secs(50);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&DISKS, |ask| ask.host.disks(ask.query))
-        .on(&DISK, |ask| ask.host.disk(ask.path))
-        .on(&ADD_DISK, |ask| ask.host.add_disk(ask.body))
-        .on(&LOSE_DISK, |ask| ask.host.lose_disk(ask.path, ask.body))
-        .on(&EVACUATE_DISK, |ask| ask.host.evacuate_disk(ask.path, ask.body))
-        .on(&REMOVE_DISK, |ask| ask.host.remove_disk(ask.path))
+        .on(&DISKS, |ask| disks(ask.host, ask.query))
+        .on(&DISK, |ask| disk(ask.host, ask.path))
+        .on(&ADD_DISK, |ask| add_disk(ask.host, ask.body))
+        .on(&LOSE_DISK, |ask| lose_disk(ask.host, ask.path, ask.body))
+        .on(&EVACUATE_DISK, |ask| evacuate_disk(ask.host, ask.path, ask.body))
+        .on(&REMOVE_DISK, |ask| remove_disk(ask.host, ask.path))
 }
 
-impl Context {
-    /// Finds a disk by ID, ID prefix or path. If several disks have the same path, this host's disks take
-    /// precedence.
-    fn find_disk(&self, text: &str) -> Result<holdfast_cluster::Disk, ApiError> {
-        let map = self.shared.map();
-        let start = text.to_ascii_lowercase();
-        let all = |is_meant: &dyn Fn(&holdfast_cluster::Disk) -> bool| {
-            map.disks.values().filter(|d| is_meant(d)).collect::<Vec<_>>()
-        };
+/// Finds a disk by ID, ID prefix or path. If several disks have the same path, this host's disks take
+/// precedence.
+fn find_disk(cx: &Context, text: &str) -> Result<holdfast_cluster::Disk, ApiError> {
+    let map = cx.shared.map();
+    let start = text.to_ascii_lowercase();
+    let all = |is_meant: &dyn Fn(&holdfast_cluster::Disk) -> bool| {
+        map.disks.values().filter(|d| is_meant(d)).collect::<Vec<_>>()
+    };
 
-        let mut found = all(&|d| d.id.to_string().starts_with(&start));
-        if found.is_empty() {
-            found = all(&|d| d.path == text && d.host == self.shared.host);
-        }
-        if found.is_empty() {
-            found = all(&|d| d.path == text);
-        }
-
-        match found[..] {
-            [] => Err(ApiError::not_found(ObjectType::Disk, text)),
-            [disk] => Ok(disk.clone()),
-            _ => {
-                let each = found
-                    .iter()
-                    .map(|d| format!("{} on {}", d.id, map.host_name(d.host)))
-                    .collect::<Vec<_>>();
-                let what = format!("{text:?} matches {} disks: {}", found.len(), each.join(", "));
-                Err(ApiError::new(ErrorKind::Invalid, what).hint("specify the full disk ID"))
-            }
-        }
+    let mut found = all(&|d| d.id.to_string().starts_with(&start));
+    if found.is_empty() {
+        found = all(&|d| d.path == text && d.host == cx.shared.host);
+    }
+    if found.is_empty() {
+        found = all(&|d| d.path == text);
     }
 
-    async fn take_disk_out(&self, text: &str) -> Result<(), ApiError> {
-        let holdfast_cluster::Disk { id: disk, host, path, .. } = self.find_disk(text)?;
-        self.propose(Command::Disk(DiskCommand::Remove { disk })).await?;
-        self.audit(ClusterAction::DiskRemoved { disk, path, host });
-        Ok(())
+    match found[..] {
+        [] => Err(ApiError::not_found(ObjectType::Disk, text)),
+        [disk] => Ok(disk.clone()),
+        _ => {
+            let each = found
+                .iter()
+                .map(|d| format!("{} on {}", d.id, map.host_name(d.host)))
+                .collect::<Vec<_>>();
+            let what = format!("{text:?} matches {} disks: {}", found.len(), each.join(", "));
+            Err(ApiError::new(ErrorKind::Invalid, what).hint("specify the full disk ID"))
+        }
+    }
+}
+
+async fn take_disk_out(cx: &Context, text: &str) -> Result<(), ApiError> {
+    let holdfast_cluster::Disk { id: disk, host, path, .. } = find_disk(cx, text)?;
+    cx.propose(Command::Disk(DiskCommand::Remove { disk })).await?;
+    cx.audit(ClusterAction::DiskRemoved { disk, path, host });
+    Ok(())
+}
+
+/// Formats a device or file of this host, and adds it to a pool. If it already holds a disk of this cluster, that disk
+/// is taken back instead, unless it was discarded or `wipe` is set.
+async fn add_disk(cx: Context, request: AddDisk) -> Result<Disk, ApiError> {
+    cx.shared.check_membership()?;
+    let shared = &cx.shared;
+    shared.config.paths.check_disk(cx.caller(), &request.path, request.wipe).await?;
+    path_job::check_disk_answers(&request.path).await?;
+
+    // Another host may have created the pool a moment ago.
+    let map = cx.confirmed_map().await?;
+    map.check_not_tie_breaker(shared.host).map_err(rejected)?;
+
+    let spec = DiskSpec { path: PathBuf::from(&request.path), size: request.size };
+    let wipe = request.wipe;
+    if !wipe && let Some((known, found)) = known_disk(shared, &map, &cx.state::<DiskService>(), &spec).await {
+        return take_disk_back(cx, known, &found, &spec.path).await;
     }
 
-    /// Formats a device or file of this host, and adds it to a pool. If it already holds a disk of this cluster, that disk
-    /// is taken back instead, unless it was discarded or `wipe` is set.
-    async fn add_disk(self, request: AddDisk) -> Result<Disk, ApiError> {
-        self.shared.check_membership()?;
-        let shared = &self.shared;
-        shared.config.paths.check_disk(self.caller(), &request.path, request.wipe).await?;
-        path_job::check_disk_answers(&request.path).await?;
-
-        // Another host may have created the pool a moment ago.
-        let map = self.confirmed_map().await?;
-        map.check_not_tie_breaker(shared.host).map_err(rejected)?;
-
-        let spec = DiskSpec { path: PathBuf::from(&request.path), size: request.size };
-        let wipe = request.wipe;
-        if !wipe && let Some((known, found)) = known_disk(shared, &map, &self.services.disks, &spec).await {
-            return self.take_disk_back(known, &found, &spec.path).await;
-        }
-
-        if request.pool.is_none() && map.pools.len() > 1 {
-            let pools = Vec::from_iter(map.pools.keys().map(String::as_str)).join(", ");
-            return Err(ApiError::new(ErrorKind::Invalid, format!("the cluster has several pools: {pools}")).hint("choose one with `pool`; `holdfast disk ls` shows the pool of a disk that this one replaces").field("pool"));
-        }
-        let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
-        if !map.pools.contains_key(&pool) {
-            return Err(ApiError::not_found(ObjectType::Pool, &pool));
-        }
-
-        // A host prepares one disk at a time. The announcement lets requests for new volumes wait for it.
-        let _turn = timeout(TURN_WAIT, self.services.disks.turn_to_add.lock()).await.map_err(|_| {
-            ApiError::new(ErrorKind::Conflict, "this host is still preparing another disk")
-                .hint("`holdfast disk ls` names it; check that its device or share answers, and try again")
-        })?;
-        let adding =
-            Arc::new(PreparingDisk { host: shared.host, path: spec.path.clone(), pool: pool.clone() });
-        self.services.disks.adding.announce(&adding);
-
-        // Claim the device first, and erase it only if the cluster does not need its content.
-        let claimed = on_disk_thread(move || spec.claim(wipe)).await?;
-        let map = self.confirmed_map().await?;
-        if let Some(id) = claimed.formatted_as() {
-            check_may_wipe(shared, &map, id).await?;
-        }
-
-        let path = on_disk_thread(move || {
-            let path = claimed.allocate(&mut |_| {})?;
-            claimed.wipe().map(|()| path)
-        });
-        let path = path.await?;
-
-        let disk = LocalDisk::new(path, new_disk_id());
-        let prepared = holdfast_control::disks::prepare(shared, &self.services.disks, &disk)
-            .await
-            .map_err(|e| refused(format!("{e:#}")))?;
-
-        // The host's other disks need this lock to open, so it is not held while the new path is written.
-        let mut disks = self.services.disks.local.lock().await;
-        if let Err(error) = disks.add(shared, prepared, &pool).await {
-            let why = format!("{error:#}");
-            disks.abort_add(shared, &disk, &why).await;
-            return Err(refused(why));
-        }
-        disks.supersede(shared, &disk).await;
-
-        self.audit(ClusterAction::DiskAdded { disk: disk.id, path: disk.path.display().to_string() });
-        let map = self.newest_map().await;
-        map.disks.get(&disk.id).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
+    if request.pool.is_none() && map.pools.len() > 1 {
+        let pools = Vec::from_iter(map.pools.keys().map(String::as_str)).join(", ");
+        return Err(ApiError::new(ErrorKind::Invalid, format!("the cluster has several pools: {pools}")).hint("choose one with `pool`; `holdfast disk ls` shows the pool of a disk that this one replaces").field("pool"));
+    }
+    let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
+    if !map.pools.contains_key(&pool) {
+        return Err(ApiError::not_found(ObjectType::Pool, &pool));
     }
 
-    /// Opens a disk of this cluster that has failed, or that is at a path where its host has not looked for it.
-    async fn take_disk_back(
-        self,
-        known: &holdfast_cluster::Disk,
-        found: &DiskIdentity,
-        path: &Path,
-    ) -> Result<Disk, ApiError> {
-        let shared = &self.shared;
-        let id = known.id;
-        let what = format!("{} holds disk {id}", path.display());
-        if known.host != shared.host {
-            let owner = shared.map().host_name(known.host);
-            return Err(refused(format!("{what}, which belongs to {owner}")).hint(format!(
-                "return it to that host, or give up its content with `holdfast disk lost {id}`"
-            )));
-        }
-        if known.serves() {
-            return Err(refused(format!("{what}, which already serves as {}", known.path))
-                .hint("this is a copy of that disk or a second path to it; use another disk"));
-        }
-        if is_discarded(shared, known).await {
-            return Err(refused(format!("{what}, which is lost, and whose data no volume needs"))
-                .hint("it is emptied and used again when this host's daemon restarts"));
-        }
-        if known.is_lost() && shared.map().format < Format::V0_2 {
-            return Err(rejected(CommandError::FormatNotAgreed));
-        }
+    // A host prepares one disk at a time. The announcement lets requests for new volumes wait for it.
+    let service = cx.state::<DiskService>();
+let _turn = timeout(TURN_WAIT, service.turn_to_add.lock()).await.map_err(|_| {
+        ApiError::new(ErrorKind::Conflict, "this host is still preparing another disk")
+            .hint("`holdfast disk ls` names it; check that its device or share answers, and try again")
+    })?;
+    let adding =
+        Arc::new(PreparingDisk { host: shared.host, path: spec.path.clone(), pool: pool.clone() });
+    service.adding.announce(&adding);
 
-        self.services
-            .disks
-            .local
-            .lock()
-            .await
-            .adopt(shared, &self.services.disks, found, path)
-            .await
-            .map_err(|e| refused(format!("{e:#}")))?;
-        self.audit(ClusterAction::DiskAdded { disk: id, path: path.display().to_string() });
-
-        // Each opening gives the disk a new boot nonce, so a changed one proves that it was opened again.
-        let is_opened = |map: &Arc<ClusterMap>| {
-            map.disks.get(&id).is_some_and(|now| now.serves() && now.boot_nonce != known.boot_nonce)
-        };
-        if timeout(OPEN_WAIT, shared.control.map().wait_for(is_opened).map(drop)).await.is_err() {
-            return Err(ApiError::new(ErrorKind::Unavailable, format!("{what}, which has not opened yet"))
-                .hint("the host keeps trying; see `holdfast disk ls` and `holdfast events`"));
-        }
-        self.disk(id.to_string()).await
+    // Claim the device first, and erase it only if the cluster does not need its content.
+    let claimed = on_disk_thread(move || spec.claim(wipe)).await?;
+    let map = cx.confirmed_map().await?;
+    if let Some(id) = claimed.formatted_as() {
+        check_may_wipe(shared, &map, id).await?;
     }
 
-    async fn disks(self, query: ListQuery) -> Result<List<Disk>, ApiError> {
-        let (map, to_come) = self.map_and_preparing_disks().await;
-        let all = view::disks(&map, map.disks.values()).chain(to_come).collect();
-        query.page(all, map.version, |disk: &Disk| format!("{:05} {} {}", disk.host, disk.path, disk.id))
+    let path = on_disk_thread(move || {
+        let path = claimed.allocate(&mut |_| {})?;
+        claimed.wipe().map(|()| path)
+    });
+    let path = path.await?;
+
+    let disk = LocalDisk::new(path, new_disk_id());
+    let prepared = holdfast_control::disks::prepare(shared, &service, &disk)
+        .await
+        .map_err(|e| refused(format!("{e:#}")))?;
+
+    // The host's other disks need this lock to open, so it is not held while the new path is written.
+    let mut disks = service.local.lock().await;
+    if let Err(error) = disks.add(shared, prepared, &pool).await {
+        let why = format!("{error:#}");
+        disks.abort_add(shared, &disk, &why).await;
+        return Err(refused(why));
+    }
+    disks.supersede(shared, &disk).await;
+
+    cx.audit(ClusterAction::DiskAdded { disk: disk.id, path: disk.path.display().to_string() });
+    let map = cx.newest_map().await;
+    map.disks.get(&disk.id).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
+}
+
+/// Opens a disk of this cluster that has failed, or that is at a path where its host has not looked for it.
+async fn take_disk_back(
+    cx: Context,
+    known: &holdfast_cluster::Disk,
+    found: &DiskIdentity,
+    path: &Path,
+) -> Result<Disk, ApiError> {
+    let shared = &cx.shared;
+    let id = known.id;
+    let what = format!("{} holds disk {id}", path.display());
+    if known.host != shared.host {
+        let owner = shared.map().host_name(known.host);
+        return Err(refused(format!("{what}, which belongs to {owner}")).hint(format!(
+            "return it to that host, or give up its content with `holdfast disk lost {id}`"
+        )));
+    }
+    if known.serves() {
+        return Err(refused(format!("{what}, which already serves as {}", known.path))
+            .hint("this is a copy of that disk or a second path to it; use another disk"));
+    }
+    if is_discarded(shared, known).await {
+        return Err(refused(format!("{what}, which is lost, and whose data no volume needs"))
+            .hint("it is emptied and used again when this host's daemon restarts"));
+    }
+    if known.is_lost() && shared.map().format < Format::V0_2 {
+        return Err(rejected(CommandError::FormatNotAgreed));
     }
 
-    /// Returns a disk by ID, unique ID prefix or path.
-    async fn disk(self, disk: String) -> Result<Disk, ApiError> {
-        self.find_disk(&disk).map(|d| view::disk(&view::observed_map(&self.shared), &d))
-    }
+    cx.state::<DiskService>()
+        .local
+        .lock()
+        .await
+        .adopt(shared, &cx.state::<DiskService>(), found, path)
+        .await
+        .map_err(|e| refused(format!("{e:#}")))?;
+    cx.audit(ClusterAction::DiskAdded { disk: id, path: path.display().to_string() });
 
-    /// Declares an out-of-service disk permanently lost. `disk` is resolved as in [`Disks::disk`].
-    async fn lose_disk(self, disk: String, request: DeclareLost) -> Result<DeclaredLost, ApiError> {
-        let holdfast_cluster::Disk { id: disk, host, path, .. } = self.find_disk(&disk)?;
-        let lose = |accept_loss| vec![SingleCommand::Disk(DiskCommand::Lost { disk, accept_loss })];
-        let losses = self.declare_lost(&*self.newest_map().await, lose, request.accept_loss).await?;
-        self.audit(ClusterAction::DiskLost { disk, path, host, accept_loss: request.accept_loss });
-        Ok(DeclaredLost { losses })
+    // Each opening gives the disk a new boot nonce, so a changed one proves that it was opened again.
+    let is_opened = |map: &Arc<ClusterMap>| {
+        map.disks.get(&id).is_some_and(|now| now.serves() && now.boot_nonce != known.boot_nonce)
+    };
+    if timeout(OPEN_WAIT, shared.control.map().wait_for(is_opened).map(drop)).await.is_err() {
+        return Err(ApiError::new(ErrorKind::Unavailable, format!("{what}, which has not opened yet"))
+            .hint("the host keeps trying; see `holdfast disk ls` and `holdfast events`"));
     }
+    disk(cx, id.to_string()).await
+}
 
-    /// Starts or cancels an evacuation. `disk` is resolved as in [`Disks::disk`].
-    async fn evacuate_disk(self, disk: String, request: SetEvacuation) -> Result<Disk, ApiError> {
-        let holdfast_cluster::Disk { id: disk, host, path, .. } = self.find_disk(&disk)?;
-        self.propose(Command::Disk(DiskCommand::Evacuate { disk, on: request.on })).await?;
-        self.audit(ClusterAction::DiskEvacuation { disk, path, host, on: request.on });
-        let map = self.newest_map().await;
-        map.disks.get(&disk).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
-    }
+async fn disks(cx: Context, query: ListQuery) -> Result<List<Disk>, ApiError> {
+    let (map, to_come) = map_and_preparing_disks(&cx).await;
+    let all = view::disks(&map, map.disks.values()).chain(to_come).collect();
+    query.page(all, map.version, |disk: &Disk| format!("{:05} {} {}", disk.host, disk.path, disk.id))
+}
 
-    /// Permanently removes an evacuated or out-of-service disk that holds no copies. `disk` is resolved as in
-    /// [`Disks::disk`].
-    async fn remove_disk(self, disk: String) -> Result<(), ApiError> {
-        self.take_disk_out(&disk).await
-    }
+/// Returns a disk by ID, unique ID prefix or path.
+async fn disk(cx: Context, disk: String) -> Result<Disk, ApiError> {
+    find_disk(&cx, &disk).map(|d| view::disk(&view::observed_map(&cx.shared), &d))
+}
+
+/// Declares an out-of-service disk permanently lost. `disk` is resolved as in [`Disks::disk`].
+async fn lose_disk(cx: Context, disk: String, request: DeclareLost) -> Result<DeclaredLost, ApiError> {
+    let holdfast_cluster::Disk { id: disk, host, path, .. } = find_disk(&cx, &disk)?;
+    let lose = |accept_loss| vec![SingleCommand::Disk(DiskCommand::Lost { disk, accept_loss })];
+    let losses = declare_lost(&cx, &*cx.newest_map().await, lose, request.accept_loss).await?;
+    cx.audit(ClusterAction::DiskLost { disk, path, host, accept_loss: request.accept_loss });
+    Ok(DeclaredLost { losses })
+}
+
+/// Starts or cancels an evacuation. `disk` is resolved as in [`Disks::disk`].
+async fn evacuate_disk(cx: Context, disk: String, request: SetEvacuation) -> Result<Disk, ApiError> {
+    let holdfast_cluster::Disk { id: disk, host, path, .. } = find_disk(&cx, &disk)?;
+    cx.propose(Command::Disk(DiskCommand::Evacuate { disk, on: request.on })).await?;
+    cx.audit(ClusterAction::DiskEvacuation { disk, path, host, on: request.on });
+    let map = cx.newest_map().await;
+    map.disks.get(&disk).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
+}
+
+/// Permanently removes an evacuated or out-of-service disk that holds no copies. `disk` is resolved as in
+/// [`Disks::disk`].
+async fn remove_disk(cx: Context, disk: String) -> Result<(), ApiError> {
+    take_disk_out(&cx, &disk).await
 }
 
 /// Returns the disk of this cluster that the path holds, unless that disk can be wiped and added anew.

@@ -22,65 +22,63 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&EVENTS, |ask| ask.host.events(ask.query))
-        .stream(&FOLLOW_EVENTS, |ask| ask.host.follow_events(ask.query))
+        .on(&EVENTS, |ask| events(ask.host, ask.query))
+        .stream(&FOLLOW_EVENTS, |ask| follow_events(ask.host, ask.query))
 }
 
-impl Context {
-    /// Returns the events after the cursor `read_to`. For hosts that are not in the cursor, skips events
-    /// before `since_ms`.
-    ///
-    /// The cursor holds the last event that was read from each host. A follower is a client that streams events.
-    /// `since_ms` is [`Follower::since_ms`], and is 0 for other clients.
-    async fn events_after(&self, read_to: &EventCursor, query: &EventQuery, since_ms: u64) -> Events {
-        let map = view::observed_map(&self.shared);
-        let hosts = map.hosts.keys().copied().filter(|host| query.host.is_none_or(|only| host.0 == only));
-        let last = Some(query.last.unwrap_or(DEFAULT_EVENTS_PER_HOST));
-        let wanted =
-            LogQuery { about: query.about.clone(), ..LogQuery::visible_to(&self.caller().rights, &map) };
+/// Returns the events after the cursor `read_to`. For hosts that are not in the cursor, skips events
+/// before `since_ms`.
+///
+/// The cursor holds the last event that was read from each host. A follower is a client that streams events.
+/// `since_ms` is [`Follower::since_ms`], and is 0 for other clients.
+async fn events_after(cx: &Context, read_to: &EventCursor, query: &EventQuery, since_ms: u64) -> Events {
+    let map = view::observed_map(&cx.shared);
+    let hosts = map.hosts.keys().copied().filter(|host| query.host.is_none_or(|only| host.0 == only));
+    let last = Some(query.last.unwrap_or(DEFAULT_EVENTS_PER_HOST));
+    let wanted =
+        LogQuery { about: query.about.clone(), ..LogQuery::visible_to(&cx.caller().rights, &map) };
 
-        // A follower reads all later events, so that its cursor advances and no host searches its files again.
-        let is_follower = since_ms != 0;
-        let asked = if is_follower { LogQuery::default() } else { wanted.clone() };
-        let request = |host: HostId| GetEvents {
-            query: LogQuery { since: read_to.0.get(&host.0).copied(), last, ..asked.clone() },
-        };
-        let Answers { answered, silent } =
-            self.shared.peers.ask_hosts(&map, hosts.collect(), REPLY_TIMEOUT, request, |it| it).await;
-        let silent = silent.iter().map(|host| host.0).collect();
+    // A follower reads all later events, so that its cursor advances and no host searches its files again.
+    let is_follower = since_ms != 0;
+    let asked = if is_follower { LogQuery::default() } else { wanted.clone() };
+    let request = |host: HostId| GetEvents {
+        query: LogQuery { since: read_to.0.get(&host.0).copied(), last, ..asked.clone() },
+    };
+    let Answers { answered, silent } =
+        cx.shared.peers.ask_hosts(&map, hosts.collect(), REPLY_TIMEOUT, request, |it| it).await;
+    let silent = silent.iter().map(|host| host.0).collect();
 
-        // The cursor advances over all received events, including those that are filtered out below.
-        let mut items: Vec<Event> = answered.into_values().flatten().collect();
-        let mut next = read_to.clone();
-        items.iter().for_each(|event| next.advance(event));
+    // The cursor advances over all received events, including those that are filtered out below.
+    let mut items: Vec<Event> = answered.into_values().flatten().collect();
+    let mut next = read_to.clone();
+    items.iter().for_each(|event| next.advance(event));
 
-        items.retain(|event| {
-            let is_host_in_cursor = read_to.0.contains_key(&event.host);
-            event.time_ms >= query.since_ms.unwrap_or(0) && (is_host_in_cursor || event.time_ms >= since_ms)
-        });
-        items.retain(|event| wanted.selects(event));
+    items.retain(|event| {
+        let is_host_in_cursor = read_to.0.contains_key(&event.host);
+        event.time_ms >= query.since_ms.unwrap_or(0) && (is_host_in_cursor || event.time_ms >= since_ms)
+    });
+    items.retain(|event| wanted.selects(event));
 
-        // Keep only the newest `query.last` events.
-        items.sort_by_key(|event| (event.time_ms, event.host, event.seq));
-        let surplus = items.len().saturating_sub(query.last.unwrap_or(usize::MAX));
-        items.drain(..surplus);
-        Events { items, next: next.to_string(), unreachable_hosts: silent }
-    }
+    // Keep only the newest `query.last` events.
+    items.sort_by_key(|event| (event.time_ms, event.host, event.seq));
+    let surplus = items.len().saturating_sub(query.last.unwrap_or(usize::MAX));
+    items.drain(..surplus);
+    Events { items, next: next.to_string(), unreachable_hosts: silent }
+}
 
-    /// Returns events from all responding hosts, oldest first.
-    async fn events(self, query: EventQuery) -> Result<Events, ApiError> {
-        Ok(self.events_after(&read_to(&query)?, &query, 0).await)
-    }
+/// Returns events from all responding hosts, oldest first.
+async fn events(cx: Context, query: EventQuery) -> Result<Events, ApiError> {
+    Ok(events_after(&cx, &read_to(&query)?, &query, 0).await)
+}
 
-    /// Streams past events and then new events, until the stream is dropped.
-    async fn follow_events(self, query: EventQuery) -> Result<BoxStream<'static, Event>, ApiError> {
-        let mut follower = Follower { host: self.clone(), read_to: read_to(&query)?, query, since_ms: 0 };
-        // Until the cursor has caught up, a poll may search the files of all hosts. That takes up to two polls, which
-        // must happen within the caller's turn.
-        let mut past = follower.poll().await;
-        past.extend(follower.poll().await);
-        Ok(stream::iter(past).chain(stream::unfold(follower, Follower::next).flatten()).boxed())
-    }
+/// Streams past events and then new events, until the stream is dropped.
+async fn follow_events(cx: Context, query: EventQuery) -> Result<BoxStream<'static, Event>, ApiError> {
+    let mut follower = Follower { host: cx.clone(), read_to: read_to(&query)?, query, since_ms: 0 };
+    // Until the cursor has caught up, a poll may search the files of all hosts. That takes up to two polls, which
+    // must happen within the caller's turn.
+    let mut past = follower.poll().await;
+    past.extend(follower.poll().await);
+    Ok(stream::iter(past).chain(stream::unfold(follower, Follower::next).flatten()).boxed())
 }
 
 /// Checks the query, and returns its cursor.
@@ -111,7 +109,7 @@ struct Follower {
 impl Follower {
     async fn poll(&mut self) -> Vec<Event> {
         let began = self.query.since_ms.unwrap_or_else(|| unix_seconds().as_millis());
-        let events = self.host.events_after(&self.read_to, &self.query, self.since_ms).await;
+        let events = events_after(&self.host, &self.read_to, &self.query, self.since_ms).await;
         if self.since_ms == 0 {
             self.since_ms = began.max(1);
         }

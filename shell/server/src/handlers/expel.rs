@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 const EXPEL_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&EXPEL_HOST, |ask| ask.host.expel_host(ask.path, ask.body.accept_loss))
+    routes.on(&EXPEL_HOST, |ask| expel_host(ask.host, ask.path, ask.body.accept_loss))
 }
 
 fn command(host: HostId, accept_loss: bool) -> Command {
@@ -73,95 +73,93 @@ fn predict(map: &ClusterMap, host: HostId, accept_loss: bool) -> Result<Expulsio
     })
 }
 
-impl Context {
-    async fn expel_host(self, name: String, accept_loss: bool) -> Result<Expulsion, ApiError> {
-        let deadline = Instant::now() + EXPEL_TIMEOUT;
-        self.shared.check_membership()?;
-        let map = self.newest_map().await;
-        let host = self.find_host(&name)?;
-        self.check_majority_without(host)?;
-        let effects = predict(&map, host, accept_loss)?;
-        self.commit_expulsion(host, accept_loss, deadline).await?;
-        if self.caller().dry_run {
-            return Ok(effects);
-        }
-        if !map.is_expelled(host) {
-            self.audit(ClusterAction::HostExpelled { host, name: effects.name.clone(), accept_loss });
-        }
-        // Skip this if this host has expelled itself, because it can no longer observe the cluster.
-        if host != self.shared.host {
-            self.wait_for_vote_and_token(host, deadline).await?;
-        }
-        Ok(Expulsion { unconfirmed_hosts: self.unconfirmed_hosts(host).await, ..effects })
+async fn expel_host(cx: Context, name: String, accept_loss: bool) -> Result<Expulsion, ApiError> {
+    let deadline = Instant::now() + EXPEL_TIMEOUT;
+    cx.shared.check_membership()?;
+    let map = cx.newest_map().await;
+    let host = cx.find_host(&name)?;
+    check_majority_without(&cx, host)?;
+    let effects = predict(&map, host, accept_loss)?;
+    commit_expulsion(&cx, host, accept_loss, deadline).await?;
+    if cx.caller().dry_run {
+        return Ok(effects);
     }
+    if !map.is_expelled(host) {
+        cx.audit(ClusterAction::HostExpelled { host, name: effects.name.clone(), accept_loss });
+    }
+    // Skip this if this host has expelled itself, because it can no longer observe the cluster.
+    if host != cx.shared.host {
+        wait_for_vote_and_token(&cx, host, deadline).await?;
+    }
+    Ok(Expulsion { unconfirmed_hosts: unconfirmed_hosts(&cx, host).await, ..effects })
+}
 
-    /// Refuses an expulsion after which the other voters could not even remove the host's vote.
-    fn check_majority_without(&self, host: HostId) -> Result<(), ApiError> {
-        let map = map_with_silent_down(&self.shared, &Connectivity::now(&self.shared));
-        let mut sets = self.shared.control.voter_sets().into_iter().map(Vec::from_iter);
-        let Some(voters) = sets.find(|voters| !has_majority_without(&map, voters, host)) else {
+/// Refuses an expulsion after which the other voters could not even remove the host's vote.
+fn check_majority_without(cx: &Context, host: HostId) -> Result<(), ApiError> {
+    let map = map_with_silent_down(&cx.shared, &Connectivity::now(&cx.shared));
+    let mut sets = cx.shared.control.voter_sets().into_iter().map(Vec::from_iter);
+    let Some(voters) = sets.find(|voters| !has_majority_without(&map, voters, host)) else {
+        return Ok(());
+    };
+    let what = format!(
+        "{} was not expelled, because the other running hosts are no majority of the {} voters",
+        map.host_name(host),
+        voters.len()
+    );
+    let hosts = match hosts_needed_without(&map, &voters, host) {
+        1 => "1 host".into(),
+        count => format!("{count} hosts"),
+    };
+    Err(ApiError::new(ErrorKind::Refused, what).hint(format!(
+        "start the hosts that are down, or add {hosts}; otherwise switch this host off, run `holdfast \
+         recover` on another one, and repeat the command"
+    )))
+}
+
+/// Repeats the proposal until its outcome is known, because the expulsion may close the connection of its answer.
+async fn commit_expulsion(
+    cx: &Context,
+    host: HostId,
+    accept_loss: bool,
+    deadline: Instant,
+) -> Result<(), ApiError> {
+    let status = cx.shared.control.membership_status();
+    loop {
+        let Err(error) = cx.propose(command(host, accept_loss)).await else { return Ok(()) };
+        if host == cx.shared.host && *status.borrow() == MembershipStatus::Removed {
             return Ok(());
-        };
-        let what = format!(
-            "{} was not expelled, because the other running hosts are no majority of the {} voters",
-            map.host_name(host),
-            voters.len()
-        );
-        let hosts = match hosts_needed_without(&map, &voters, host) {
-            1 => "1 host".into(),
-            count => format!("{count} hosts"),
-        };
-        Err(ApiError::new(ErrorKind::Refused, what).hint(format!(
-            "start the hosts that are down, or add {hosts}; otherwise switch this host off, run `holdfast \
-             recover` on another one, and repeat the command"
-        )))
-    }
-
-    /// Repeats the proposal until its outcome is known, because the expulsion may close the connection of its answer.
-    async fn commit_expulsion(
-        &self,
-        host: HostId,
-        accept_loss: bool,
-        deadline: Instant,
-    ) -> Result<(), ApiError> {
-        let status = self.shared.control.membership_status();
-        loop {
-            let Err(error) = self.propose(command(host, accept_loss)).await else { return Ok(()) };
-            if host == self.shared.host && *status.borrow() == MembershipStatus::Removed {
-                return Ok(());
-            }
-            if !matches!(error.kind, ErrorKind::Unknown | ErrorKind::Unavailable)
-                || Instant::now() >= deadline
-            {
-                return Err(error);
-            }
         }
-    }
-
-    async fn wait_for_vote_and_token(&self, host: HostId, deadline: Instant) -> Result<(), ApiError> {
-        let shared = &self.shared;
-        while !shared.map().is_former_member(host)
-            || shared.control.metrics().voters.contains(&host)
-            || token_sync::current(shared).await.is_none()
+        if !matches!(error.kind, ErrorKind::Unknown | ErrorKind::Unavailable)
+            || Instant::now() >= deadline
         {
-            if Instant::now() >= deadline {
-                let what = format!(
-                    "{} is expelled, but it still has a vote or the new admin token is missing",
-                    shared.map().host_name(host)
-                );
-                return Err(ApiError::new(ErrorKind::Unknown, what)
-                    .hint("the leader keeps trying; see `holdfast status`, and repeat the command"));
-            }
-            sleep(RETRY_DELAY).await;
+            return Err(error);
         }
-        Ok(())
     }
+}
 
-    async fn unconfirmed_hosts(&self, host: HostId) -> Vec<String> {
-        let map = self.shared.map();
-        let others = map.members().map(|other| other.id).filter(|other| *other != host).collect();
-        let read = |roster: holdfast_net::Roster| roster.has_removed(host).then_some(());
-        let asked = self.shared.peers.ask_hosts(&map, others, REPORT_TIMEOUT, |_| GetMembers {}, read).await;
-        asked.silent.into_iter().map(|other| map.host_name(other)).collect()
+async fn wait_for_vote_and_token(cx: &Context, host: HostId, deadline: Instant) -> Result<(), ApiError> {
+    let shared = &cx.shared;
+    while !shared.map().is_former_member(host)
+        || shared.control.metrics().voters.contains(&host)
+        || token_sync::current(shared).await.is_none()
+    {
+        if Instant::now() >= deadline {
+            let what = format!(
+                "{} is expelled, but it still has a vote or the new admin token is missing",
+                shared.map().host_name(host)
+            );
+            return Err(ApiError::new(ErrorKind::Unknown, what)
+                .hint("the leader keeps trying; see `holdfast status`, and repeat the command"));
+        }
+        sleep(RETRY_DELAY).await;
     }
+    Ok(())
+}
+
+async fn unconfirmed_hosts(cx: &Context, host: HostId) -> Vec<String> {
+    let map = cx.shared.map();
+    let others = map.members().map(|other| other.id).filter(|other| *other != host).collect();
+    let read = |roster: holdfast_net::Roster| roster.has_removed(host).then_some(());
+    let asked = cx.shared.peers.ask_hosts(&map, others, REPORT_TIMEOUT, |_| GetMembers {}, read).await;
+    asked.silent.into_iter().map(|other| map.host_name(other)).collect()
 }

@@ -15,10 +15,10 @@ use holdfast_events::ClusterAction;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&HA, |ask| ask.host.ha())
-        .on(&CHANGE_HA, |ask| ask.host.change_ha(ask.body))
-        .on(&WHAT_IF, |ask| ask.host.what_if(ask.path))
-        .on(&DISARM, |ask| ask.host.disarm(ask.body))
+        .on(&HA, |ask| ha(ask.host))
+        .on(&CHANGE_HA, |ask| change_ha(ask.host, ask.body))
+        .on(&WHAT_IF, |ask| what_if(ask.host, ask.path))
+        .on(&DISARM, |ask| disarm(ask.host, ask.body))
 }
 
 pub(super) fn status(shared: &Shared, map: &ClusterMap) -> HaStatus {
@@ -42,36 +42,34 @@ pub(super) fn status(shared: &Shared, map: &ClusterMap) -> HaStatus {
     }
 }
 
-impl Context {
-    /// Reports whether all VMs could be restarted after the failure of any one host.
-    async fn ha(self) -> Result<HaStatus, ApiError> {
-        Ok(status(&self.shared, &view::observed_map(&self.shared)))
-    }
+/// Reports whether all VMs could be restarted after the failure of any one host.
+async fn ha(cx: Context) -> Result<HaStatus, ApiError> {
+    Ok(status(&cx.shared, &view::observed_map(&cx.shared)))
+}
 
-    /// Predicts what would happen to the VMs of a host if it failed. `host` is an ID or a name.
-    async fn what_if(self, host: String) -> Result<HostLoss, ApiError> {
-        let map = view::observed_map(&self.shared);
-        let host = self.find_host(&host)?;
-        let vms = ha::predict_failover(&map, &self.shared.control.metrics().voters, host, unix_seconds());
-        Ok(HostLoss { host: host.0, vms: vms.into_iter().map(leaving).collect() })
-    }
+/// Predicts what would happen to the VMs of a host if it failed. `host` is an ID or a name.
+async fn what_if(cx: Context, host: String) -> Result<HostLoss, ApiError> {
+    let map = view::observed_map(&cx.shared);
+    let host = cx.find_host(&host)?;
+    let vms = ha::predict_failover(&map, &cx.shared.control.metrics().voters, host, unix_seconds());
+    Ok(HostLoss { host: host.0, vms: vms.into_iter().map(leaving).collect() })
+}
 
-    async fn change_ha(self, ChangeHa { takeover_seconds: seconds }: ChangeHa) -> Result<HaStatus, ApiError> {
-        self.propose(Command::Vm(VmCommand::SetTakeoverTime { seconds })).await?;
-        self.audit(ClusterAction::TakeoverTimeSet { seconds });
-        Ok(status(&self.shared, &*self.newest_map().await))
-    }
+async fn change_ha(cx: Context, ChangeHa { takeover_seconds: seconds }: ChangeHa) -> Result<HaStatus, ApiError> {
+    cx.propose(Command::Vm(VmCommand::SetTakeoverTime { seconds })).await?;
+    cx.audit(ClusterAction::TakeoverTimeSet { seconds });
+    Ok(status(&cx.shared, &*cx.newest_map().await))
+}
 
-    /// Disarms high availability temporarily, or arms it again.
-    async fn disarm(self, request: Disarm) -> Result<HaStatus, ApiError> {
-        check_disarming(&self.caller().rights, request.seconds).map_err(denied)?;
-        let until = match request.seconds {
-            0 => UnixSeconds(0),
-            // The limit of 136 years keeps the end a valid date.
-            seconds => UnixSeconds(unix_seconds().0 + seconds.min(u32::MAX.into())),
-        };
-        self.propose(Command::Vm(VmCommand::DisarmHa { until })).await?;
-        self.audit(ClusterAction::HaDisarmed { seconds: request.seconds });
-        Ok(status(&self.shared, &*self.newest_map().await))
-    }
+/// Disarms high availability temporarily, or arms it again.
+async fn disarm(cx: Context, request: Disarm) -> Result<HaStatus, ApiError> {
+    check_disarming(&cx.caller().rights, request.seconds).map_err(denied)?;
+    let until = match request.seconds {
+        0 => UnixSeconds(0),
+        // The limit of 136 years keeps the end a valid date.
+        seconds => UnixSeconds(unix_seconds().0 + seconds.min(u32::MAX.into())),
+    };
+    cx.propose(Command::Vm(VmCommand::DisarmHa { until })).await?;
+    cx.audit(ClusterAction::HaDisarmed { seconds: request.seconds });
+    Ok(status(&cx.shared, &*cx.newest_map().await))
 }

@@ -1,5 +1,8 @@
 //! API handlers for images.
 
+use holdfast_control::images::sources::{RequestSources, SourceInfo, Offers};
+use holdfast_control::images::uploads::{IDLE_TIMEOUT, Uploads};
+use super::preparing::propose_volume;
 use super::vm_refusals::explain;
 use crate::context::Context;
 use crate::routes::Routes;
@@ -17,8 +20,6 @@ use holdfast_cluster::{
     BinCommand, Command, CommandError, DEFAULT_POOL, Format, ImageCommand, NewDisk, NewImage, ObjectType,
     SnapshotCommand, Subject, image_stem,
 };
-use holdfast_control::images::sources::{RequestSources, SourceInfo};
-use holdfast_control::images::uploads::IDLE_TIMEOUT;
 use holdfast_control::images::{catalogue, fetch};
 use holdfast_control::rejection::{TypedResult, naming_users, rejected};
 use holdfast_control::snapshots::take;
@@ -34,201 +35,201 @@ const PIECES_PER_WRITE: usize = 64;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&IMAGES, |ask| ask.host.images(ask.query))
-        .on(&IMAGE, |ask| ask.host.show_image(ask.path))
-        .on(&CHANGE_IMAGE, |ask| ask.host.set_image_kind(ask.path, ask.body.kind))
-        .on(&BEGIN_UPLOAD, |ask| ask.host.begin_upload(ask.body))
-        .on(&UPLOAD, |ask| async move { ask.host.server.uploads.show(&ask.path).await })
-        .receive(&WRITE_UPLOAD, |ask, content| ask.host.write_upload(ask.path, ask.query.offset, content))
-        .on(&FINISH_UPLOAD, |ask| ask.host.finish_upload(ask.path))
-        .on(&CANCEL_UPLOAD, |ask| ask.host.cancel_upload(ask.path))
-        .on(&ADD_IMAGE, |ask| ask.host.add_image(ask.body))
-        .on(&DELETE_IMAGE, |ask| ask.host.delete_image(ask.path, ask.query))
+        .on(&IMAGES, |ask| images(ask.host, ask.query))
+        .on(&IMAGE, |ask| show_image(ask.host, ask.path))
+        .on(&CHANGE_IMAGE, |ask| set_image_kind(ask.host, ask.path, ask.body.kind))
+        .on(&BEGIN_UPLOAD, |ask| begin_upload(ask.host, ask.body))
+        .on(&UPLOAD, |ask| async move { ask.host.state::<Uploads>().show(&ask.path).await })
+        .receive(&WRITE_UPLOAD, |ask, content| write_upload(ask.host, ask.path, ask.query.offset, content))
+        .on(&FINISH_UPLOAD, |ask| finish_upload(ask.host, ask.path))
+        .on(&CANCEL_UPLOAD, |ask| cancel_upload(ask.host, ask.path))
+        .on(&ADD_IMAGE, |ask| add_image(ask.host, ask.body))
+        .on(&DELETE_IMAGE, |ask| delete_image(ask.host, ask.path, ask.query))
 }
 
-impl Context {
-    async fn add_image(self, request: AddImage) -> Result<Task, ApiError> {
-        check_one_source(&request)?;
-        if let Some(vm) = request.from_vm.clone() {
-            return self.add_template(&vm, request).await;
-        }
-
-        let request = resolve_source(request, self.caller().is_at_socket).await?;
-        let volume = volume_name(&request);
-        let source = request.source.as_deref().unwrap_or_default();
-        let mut sources = RequestSources::new(&self.shared, &self.services.offers, self.caller());
-        let info = match is_url(source) {
-            true => sources.add_url(&volume, source).await?,
-            false => sources.add_file(&volume, source, None).await?,
-        };
-        self.create_image(&request, info).await
+async fn add_image(cx: Context, request: AddImage) -> Result<Task, ApiError> {
+    check_one_source(&request)?;
+    if let Some(vm) = request.from_vm.clone() {
+        return add_template(&cx, &vm, request).await;
     }
 
-    /// Takes a snapshot of a VM, and starts the task that copies it to a template.
-    async fn add_template(
-        &self,
-        vm: &str,
-        AddImage { name, pool, copies, .. }: AddImage,
-    ) -> Result<Task, ApiError> {
-        // Check first what needs no snapshot, because a snapshot freezes the guest.
-        let map = self.newest_map().await;
-        let id = self.find_vm(&map, vm)?.id;
-        if map.format < Format::V0_2 {
-            return Err(rejected(CommandError::FormatNotAgreed));
-        }
-        if map.images.contains_key(&name) {
-            return Err(rejected(CommandError::NameTaken { what: ObjectType::Image, name }));
-        }
-        self.confirm_caller().await?;
+    let request = resolve_source(request, cx.caller().is_at_socket).await?;
+    let volume = volume_name(&request);
+    let source = request.source.as_deref().unwrap_or_default();
+    let offers = cx.state::<Offers>();
+let mut sources = RequestSources::new(&cx.shared, &offers, cx.caller());
+    let info = match is_url(source) {
+        true => sources.add_url(&volume, source).await?,
+        false => sources.add_file(&volume, source, None).await?,
+    };
+    create_image(&cx, &request, info).await
+}
 
-        // The leader deletes a nameless snapshot if this host fails before the task has taken it over.
-        let snapshots = take(&self.shared, Subject::Vm(id), String::new(), SnapshotKind::Origin).await?;
-        let begun = async {
-            let map = self.newest_map().await;
-            let vm = map.vms.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Vm, vm))?;
-            let task = self.new_task(&map, String::new());
-            let request = TemplateRequest { name, pool, copies, task, now: unix_seconds() };
-            self.propose_image(
-                make_template(&map, vm, &snapshots, &request).map_err(|why| explain(&map, why))?,
-            )
-            .await
-        };
-        let begun = begun.await;
+/// Takes a snapshot of a VM, and starts the task that copies it to a template.
+async fn add_template(
+    cx: &Context,
+    vm: &str,
+    AddImage { name, pool, copies, .. }: AddImage,
+) -> Result<Task, ApiError> {
+    // Check first what needs no snapshot, because a snapshot freezes the guest.
+    let map = cx.newest_map().await;
+    let id = cx.find_vm(&map, vm)?.id;
+    if map.format < Format::V0_2 {
+        return Err(rejected(CommandError::FormatNotAgreed));
+    }
+    if map.images.contains_key(&name) {
+        return Err(rejected(CommandError::NameTaken { what: ObjectType::Image, name }));
+    }
+    cx.confirm_caller().await?;
 
-        if begun.as_ref().is_err_and(|error| error.kind != ErrorKind::Unknown) {
-            // Ignore the error, because the leader deletes the snapshot later.
-            let _ = self.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots })).await;
-        }
-        begun
+    // The leader deletes a nameless snapshot if this host fails before the task has taken it over.
+    let snapshots = take(&cx.shared, Subject::Vm(id), String::new(), SnapshotKind::Origin).await?;
+    let begun = async {
+        let map = cx.newest_map().await;
+        let vm = map.vms.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Vm, vm))?;
+        let task = cx.new_task(&map, String::new());
+        let request = TemplateRequest { name, pool, copies, task, now: unix_seconds() };
+        propose_image(cx, 
+            make_template(&map, vm, &snapshots, &request).map_err(|why| explain(&map, why))?,
+        )
+        .await
+    };
+    let begun = begun.await;
+
+    if begun.as_ref().is_err_and(|error| error.kind != ErrorKind::Unknown) {
+        // Ignore the error, because the leader deletes the snapshot later.
+        let _ = cx.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots })).await;
+    }
+    begun
+}
+
+async fn begin_upload(cx: Context, request: BeginUpload) -> Result<Upload, ApiError> {
+    if request.for_import {
+        return cx.state::<Uploads>().begin(&cx.shared.dir.vms(), request).await;
     }
 
-    async fn begin_upload(self, request: BeginUpload) -> Result<Upload, ApiError> {
-        if request.for_import {
-            return self.server.uploads.begin(&self.shared.dir.vms(), request).await;
-        }
-
-        let image = request.image;
-        if image.source.is_none() {
-            let error = ApiError::new(ErrorKind::Invalid, "the upload has no source");
-            return Err(error.field("source").hint("give the name of the file"));
-        }
-        check_one_source(&image)?;
-        let image = resolve_source(image, self.caller().is_at_socket).await?;
-        // Refuse a name that exists, or a wrong pool, before the client sends anything. The virtual size is still unknown.
-        let trial = self.new_image(&image, SourceInfo { size: 1, ..SourceInfo::default() }).await;
-        self.simulate(Command::Image(ImageCommand::Create(trial.into()))).await?;
-        self.server.uploads.begin(&self.shared.dir.vms(), BeginUpload { image, ..request }).await
+    let image = request.image;
+    if image.source.is_none() {
+        let error = ApiError::new(ErrorKind::Invalid, "the upload has no source");
+        return Err(error.field("source").hint("give the name of the file"));
     }
+    check_one_source(&image)?;
+    let image = resolve_source(image, cx.caller().is_at_socket).await?;
+    // Refuse a name that exists, or a wrong pool, before the client sends anything. The virtual size is still unknown.
+    let trial = new_image(&cx, &image, SourceInfo { size: 1, ..SourceInfo::default() }).await;
+    cx.simulate(Command::Image(ImageCommand::Create(trial.into()))).await?;
+    cx.state::<Uploads>().begin(&cx.shared.dir.vms(), BeginUpload { image, ..request }).await
+}
 
-    /// Stores the body as it arrives. If the body breaks off or stalls, the answer says how far the upload has come.
-    async fn write_upload(self, id: String, mut offset: u64, content: Body) -> Result<Upload, ApiError> {
-        let pieces = content.into_data_stream().scan((), |_, piece| std::future::ready(piece.ok()));
-        let mut batches = pieces.ready_chunks(PIECES_PER_WRITE).boxed();
-        while let Ok(Some(batch)) = tokio::time::timeout(IDLE_TIMEOUT, batches.next()).await {
-            let data: Vec<u8> = batch.concat();
-            let length = data.len() as u64;
-            self.server.uploads.write(&id, offset, data).await?;
-            offset += length;
-        }
-        self.server.uploads.show(&id).await
+/// Stores the body as it arrives. If the body breaks off or stalls, the answer says how far the upload has come.
+async fn write_upload(cx: Context, id: String, mut offset: u64, content: Body) -> Result<Upload, ApiError> {
+    let pieces = content.into_data_stream().scan((), |_, piece| std::future::ready(piece.ok()));
+    let mut batches = pieces.ready_chunks(PIECES_PER_WRITE).boxed();
+    while let Ok(Some(batch)) = tokio::time::timeout(IDLE_TIMEOUT, batches.next()).await {
+        let data: Vec<u8> = batch.concat();
+        let length = data.len() as u64;
+        cx.state::<Uploads>().write(&id, offset, data).await?;
+        offset += length;
     }
+    cx.state::<Uploads>().show(&id).await
+}
 
-    async fn finish_upload(self, id: String) -> Result<Task, ApiError> {
-        let (request, path) = self.server.uploads.complete_file(&id).await?;
-        let volume = volume_name(&request);
-        let source = request.source.as_deref().unwrap_or_default();
-        let mut sources = RequestSources::new(&self.shared, &self.services.offers, self.caller());
-        let task = match sources.add_upload(&volume, source, &path).await {
-            Ok(info) => self.create_image(&request, info).await,
-            Err(error) => Err(error),
-        };
-        // Keep the upload if the cluster is briefly unavailable, so that the client need not send the file again.
-        if !task.as_ref().is_err_and(|error| error.kind == ErrorKind::Unavailable) {
-            self.server.uploads.remove(&id).await;
-        }
-        task
+async fn finish_upload(cx: Context, id: String) -> Result<Task, ApiError> {
+    let (request, path) = cx.state::<Uploads>().complete_file(&id).await?;
+    let volume = volume_name(&request);
+    let source = request.source.as_deref().unwrap_or_default();
+    let offers = cx.state::<Offers>();
+let mut sources = RequestSources::new(&cx.shared, &offers, cx.caller());
+    let task = match sources.add_upload(&volume, source, &path).await {
+        Ok(info) => create_image(&cx, &request, info).await,
+        Err(error) => Err(error),
+    };
+    // Keep the upload if the cluster is briefly unavailable, so that the client need not send the file again.
+    if !task.as_ref().is_err_and(|error| error.kind == ErrorKind::Unavailable) {
+        cx.state::<Uploads>().remove(&id).await;
     }
+    task
+}
 
-    async fn cancel_upload(self, id: String) -> Result<(), ApiError> {
-        self.server.uploads.remove(&id).await;
-        Ok(())
+async fn cancel_upload(cx: Context, id: String) -> Result<(), ApiError> {
+    cx.state::<Uploads>().remove(&id).await;
+    Ok(())
+}
+
+/// Builds the image for a request that [`resolve_source`] has completed.
+async fn new_image(cx: &Context, request: &AddImage, info: SourceInfo) -> NewImage {
+    let volume = volume_name(request);
+    let source = request.source.clone().unwrap_or_default();
+    let pool = request.pool.clone().unwrap_or_else(|| DEFAULT_POOL.into());
+    let map = cx.newest_map().await;
+    let size = info.size.next_multiple_of(BLOCK_BYTES as u64);
+    let copies = request.copies.unwrap_or_else(|| map.default_copies());
+    let shown = without_secrets(&source);
+    let what = format!("create image {} from {shown}", request.name);
+    NewImage {
+        name: request.name.clone(),
+        disk: NewDisk { name: volume, size, copies, pool, ..NewDisk::default() }.into(),
+        source,
+        format: info.format,
+        kind: request.kind.unwrap_or(info.kind),
+        checksum: request.checksum.clone(),
+        task: cx.new_task(&map, what).into(),
+        created: unix_seconds(),
+        ..NewImage::default()
     }
+}
 
-    /// Builds the image for a request that [`resolve_source`] has completed.
-    async fn new_image(&self, request: &AddImage, info: SourceInfo) -> NewImage {
-        let volume = volume_name(request);
-        let source = request.source.clone().unwrap_or_default();
-        let pool = request.pool.clone().unwrap_or_else(|| DEFAULT_POOL.into());
-        let map = self.newest_map().await;
-        let size = info.size.next_multiple_of(BLOCK_BYTES as u64);
-        let copies = request.copies.unwrap_or_else(|| map.default_copies());
-        let shown = without_secrets(&source);
-        let what = format!("create image {} from {shown}", request.name);
-        NewImage {
-            name: request.name.clone(),
-            disk: NewDisk { name: volume, size, copies, pool, ..NewDisk::default() }.into(),
-            source,
-            format: info.format,
-            kind: request.kind.unwrap_or(info.kind),
-            checksum: request.checksum.clone(),
-            task: self.new_task(&map, what).into(),
-            created: unix_seconds(),
-            ..NewImage::default()
-        }
-    }
+async fn create_image(cx: &Context, request: &AddImage, info: SourceInfo) -> Result<Task, ApiError> {
+    propose_image(cx, new_image(cx, request, info).await).await
+}
 
-    async fn create_image(&self, request: &AddImage, info: SourceInfo) -> Result<Task, ApiError> {
-        self.propose_image(self.new_image(request, info).await).await
-    }
+async fn propose_image(cx: &Context, new: NewImage) -> Result<Task, ApiError> {
+    let name = new.name.clone();
+    let pool = new.disk.pool.clone();
+    let shown = without_secrets(&new.source);
+    let command = Command::Image(ImageCommand::Create(new.into()));
+    let id = propose_volume(cx, command, &pool).await?.into_task()?;
+    cx.audit(VolumeAction::ImageAdded { name, source: shown });
+    cx.show_new_task(id).await
+}
 
-    async fn propose_image(&self, new: NewImage) -> Result<Task, ApiError> {
-        let name = new.name.clone();
-        let pool = new.disk.pool.clone();
-        let shown = without_secrets(&new.source);
-        let command = Command::Image(ImageCommand::Create(new.into()));
-        let id = self.propose_volume(command, &pool).await?.into_task()?;
-        self.audit(VolumeAction::ImageAdded { name, source: shown });
-        self.show_new_task(id).await
-    }
+async fn show_image(cx: Context, name: String) -> Result<Image, ApiError> {
+    let map = cx.newest_map().await;
+    let image = view::images(&map).find(|image| image.name == name);
+    image.ok_or_else(|| ApiError::not_found(ObjectType::Image, &name))
+}
 
-    async fn show_image(self, name: String) -> Result<Image, ApiError> {
-        let map = self.newest_map().await;
-        let image = view::images(&map).find(|image| image.name == name);
-        image.ok_or_else(|| ApiError::not_found(ObjectType::Image, &name))
-    }
+async fn set_image_kind(cx: Context, name: String, kind: ImageKind) -> Result<Image, ApiError> {
+    cx.propose(Command::Image(ImageCommand::SetKind { name: name.clone(), kind })).await?;
+    cx.audit(VolumeAction::ImageKindSet { name: name.clone(), is_iso: kind == ImageKind::Iso });
+    show_image(cx, name).await
+}
 
-    async fn set_image_kind(self, name: String, kind: ImageKind) -> Result<Image, ApiError> {
-        self.propose(Command::Image(ImageCommand::SetKind { name: name.clone(), kind })).await?;
-        self.audit(VolumeAction::ImageKindSet { name: name.clone(), is_iso: kind == ImageKind::Iso });
-        self.show_image(name).await
-    }
+/// Lists images, sorted by name.
+async fn images(cx: Context, query: ListQuery) -> Result<List<Image>, ApiError> {
+    let map = cluster_view::observed_map(&cx.shared);
+    let all = view::images(&map).collect();
+    query.page(all, map.version, |image: &Image| image.name.clone())
+}
 
-    /// Lists images, sorted by name.
-    async fn images(self, query: ListQuery) -> Result<List<Image>, ApiError> {
-        let map = cluster_view::observed_map(&self.shared);
-        let all = view::images(&map).collect();
-        query.page(all, map.version, |image: &Image| image.name.clone())
-    }
+/// Moves an image to the bin, or deletes it permanently. VMs created from it are not affected.
+async fn delete_image(cx: Context, name: String, request: DeleteImage) -> Result<Deleted, ApiError> {
+    let map = cx.newest_map().await;
+    let image = map.images.get(&name).ok_or_else(|| ApiError::not_found(ObjectType::Image, &name))?;
+    let subject = Subject::Image(image.volume);
+    let command = if request.now.unwrap_or(map.format < Format::V0_3) {
+        Command::Image(ImageCommand::Delete { name: name.clone() })
+    } else {
+        Command::Bin(BinCommand::Add { subject, now: unix_seconds() })
+    };
 
-    /// Moves an image to the bin, or deletes it permanently. VMs created from it are not affected.
-    async fn delete_image(self, name: String, request: DeleteImage) -> Result<Deleted, ApiError> {
-        let map = self.newest_map().await;
-        let image = map.images.get(&name).ok_or_else(|| ApiError::not_found(ObjectType::Image, &name))?;
-        let subject = Subject::Image(image.volume);
-        let command = if request.now.unwrap_or(map.format < Format::V0_3) {
-            Command::Image(ImageCommand::Delete { name: name.clone() })
-        } else {
-            Command::Bin(BinCommand::Add { subject, now: unix_seconds() })
-        };
+    let users = || view::images(&map).find(|image| image.name == name).map(|image| image.inserted_in);
+    let removed = cx.propose(command).await;
+    removed.map_err(|error| naming_users(error, &users().unwrap_or_default()))?;
 
-        let users = || view::images(&map).find(|image| image.name == name).map(|image| image.inserted_in);
-        let removed = self.propose(command).await;
-        removed.map_err(|error| naming_users(error, &users().unwrap_or_default()))?;
-
-        let deleted = self.show_deleted(&map.volumes_of(subject)).await;
-        self.audit(VolumeAction::ImageDeleted { name, held_by: deleted.holders() });
-        Ok(Deleted { losses: self.losses_of(&map, subject), ..deleted })
-    }
+    let deleted = cx.show_deleted(&map.volumes_of(subject)).await;
+    cx.audit(VolumeAction::ImageDeleted { name, held_by: deleted.holders() });
+    Ok(Deleted { losses: cx.losses_of(&map, subject), ..deleted })
 }
 
 fn check_one_source(request: &AddImage) -> Result<(), ApiError> {

@@ -1,5 +1,6 @@
 //! API handlers for OpenID Connect providers. A provider is stored only after it has answered this host.
 
+use super::creators::issue;
 use crate::context::Context;
 use crate::routes::Routes;
 use crate::target::single;
@@ -20,160 +21,158 @@ const MAX_CA_BYTES: usize = 16 << 10;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&LOGIN_OPTIONS, |ask| ask.host.login_options())
-        .on(&LOGIN_PROVIDERS, |ask| ask.host.login_providers(ask.query))
+        .on(&LOGIN_OPTIONS, |ask| login_options(ask.host))
+        .on(&LOGIN_PROVIDERS, |ask| login_providers(ask.host, ask.query))
         .on(&LOGIN_PROVIDER, |ask| {
-            single(ObjectType::LoginProvider, "name", ask.path, |query| ask.host.login_providers(query))
+            single(ObjectType::LoginProvider, "name", ask.path, |query| login_providers(ask.host, query))
         })
-        .on(&ADD_LOGIN_PROVIDER, |ask| ask.host.add_login_provider(ask.body))
-        .on(&SET_LOGIN_PROVIDER, |ask| ask.host.set_login_provider(ask.path, ask.body))
-        .on(&REMOVE_LOGIN_PROVIDER, |ask| ask.host.remove_login_provider(ask.path))
+        .on(&ADD_LOGIN_PROVIDER, |ask| add_login_provider(ask.host, ask.body))
+        .on(&SET_LOGIN_PROVIDER, |ask| set_login_provider(ask.host, ask.path, ask.body))
+        .on(&REMOVE_LOGIN_PROVIDER, |ask| remove_login_provider(ask.host, ask.path))
 }
 
-impl Context {
-    async fn login_options(self) -> Result<LoginOptions, ApiError> {
-        let map = self.shared.map();
-        let usable = map.login_providers.values().filter(|it| it.client_secret.is_some());
-        let has_users = map.people.users.values().any(|user| user.password.is_some());
-        Ok(LoginOptions { has_users, providers: usable.map(|it| it.name.clone()).collect() })
-    }
+async fn login_options(cx: Context) -> Result<LoginOptions, ApiError> {
+    let map = cx.shared.map();
+    let usable = map.login_providers.values().filter(|it| it.client_secret.is_some());
+    let has_users = map.people.users.values().any(|user| user.password.is_some());
+    Ok(LoginOptions { has_users, providers: usable.map(|it| it.name.clone()).collect() })
+}
 
-    async fn login_providers(self, query: ListQuery) -> Result<List<api::LoginProvider>, ApiError> {
-        let map = view::observed_map(&self.shared);
-        let all = map.login_providers.values().map(|it| self.shown_provider(&map, it)).collect();
-        query.page(all, map.version, |it: &api::LoginProvider| it.name.clone())
-    }
+async fn login_providers(cx: Context, query: ListQuery) -> Result<List<api::LoginProvider>, ApiError> {
+    let map = view::observed_map(&cx.shared);
+    let all = map.login_providers.values().map(|it| shown_provider(&cx, &map, it)).collect();
+    query.page(all, map.version, |it: &api::LoginProvider| it.name.clone())
+}
 
-    async fn add_login_provider(self, request: AddLoginProvider) -> Result<api::LoginProvider, ApiError> {
-        let mut id = [0; 8];
-        random(&mut id);
-        let mut new = LoginProvider {
-            name: request.name,
-            id: u64::from_le_bytes(id),
-            issuer: request.issuer,
-            client_id: request.client_id,
-            client_secret: Some(request.client_secret),
-            ca: request.ca.filter(|it| !it.is_empty()),
-            groups_claim: request.groups_claim.unwrap_or(defaults::GROUPS_CLAIM.into()),
-            name_claim: request.name_claim.unwrap_or(defaults::NAME_CLAIM.into()),
-            scopes: String::new(),
-            created: unix_seconds(),
+async fn add_login_provider(cx: Context, request: AddLoginProvider) -> Result<api::LoginProvider, ApiError> {
+    let mut id = [0; 8];
+    random(&mut id);
+    let mut new = LoginProvider {
+        name: request.name,
+        id: u64::from_le_bytes(id),
+        issuer: request.issuer,
+        client_id: request.client_id,
+        client_secret: Some(request.client_secret),
+        ca: request.ca.filter(|it| !it.is_empty()),
+        groups_claim: request.groups_claim.unwrap_or(defaults::GROUPS_CLAIM.into()),
+        name_claim: request.name_claim.unwrap_or(defaults::NAME_CLAIM.into()),
+        scopes: String::new(),
+        created: unix_seconds(),
+    };
+    let offered = check_provider(&cx, &new).await?.scopes_supported.unwrap_or_default();
+    let usual = defaults::LOGIN_SCOPES.into_iter().filter(|scope| offered.iter().any(|it| it == scope));
+    new.scopes = request.scopes.unwrap_or(Vec::from_iter(usual).join(" "));
+    put_provider(&cx, None, new).await
+}
+
+async fn set_login_provider(
+    cx: Context,
+    name: String,
+    request: SetLoginProvider,
+) -> Result<api::LoginProvider, ApiError> {
+    super::races::Race::ForSettings.run(|| replace_provider(&cx, &name, request.clone())).await
+}
+
+async fn replace_provider(
+    cx: &Context,
+    name: &str,
+    request: SetLoginProvider,
+) -> Result<api::LoginProvider, ApiError> {
+    let found = cx.newest_map().await.login_providers.get(name).map(|it| LoginProvider::clone(it));
+    let old = found.ok_or_else(|| ApiError::not_found(ObjectType::LoginProvider, name))?;
+    let kept = old.clone();
+    let new = LoginProvider {
+        client_id: request.client_id.unwrap_or(kept.client_id),
+        client_secret: request.client_secret.or(kept.client_secret),
+        ca: request.ca.or(kept.ca).filter(|it| !it.is_empty()),
+        groups_claim: request.groups_claim.unwrap_or(kept.groups_claim),
+        name_claim: request.name_claim.unwrap_or(kept.name_claim),
+        scopes: request.scopes.unwrap_or(kept.scopes),
+        ..kept
+    };
+    check_provider(cx, &new).await?;
+    put_provider(cx, Some(old), new).await
+}
+
+async fn remove_login_provider(cx: Context, name: String) -> Result<(), ApiError> {
+    cx.propose(Command::Access(AccessCommand::RemoveLoginProvider { name: name.clone() })).await?;
+    cx.audit(AccessAction::ProviderRemoved { name });
+    cx.newest_map().await;
+    Ok(())
+}
+
+async fn put_provider(
+    cx: &Context,
+    old: Option<LoginProvider>,
+    new: LoginProvider,
+) -> Result<api::LoginProvider, ApiError> {
+    let is_new = old.is_none();
+    let credential = match old {
+        None => NewCredential::LoginProvider(new.clone().into()),
+        Some(old) => NewCredential::ProviderSettings { old: old.into(), new: new.clone().into() },
+    };
+    let map = issue(cx, credential).await?;
+    let shown = shown_provider(cx, &map, &new);
+    cx.audit(AccessAction::ProviderSet {
+        name: shown.name.clone(),
+        issuer: shown.issuer.clone(),
+        is_new,
+    });
+    Ok(shown)
+}
+
+async fn check_provider(cx: &Context, provider: &LoginProvider) -> Result<Metadata, ApiError> {
+    check_fields(provider)?;
+
+    let refused = |error: ProviderError| {
+        let (field, hint) = match error {
+            ProviderError::ClientRefused { .. } if has_encoded_characters(provider) => (
+                "client_secret",
+                "check the ID and the secret; if both are right, use ones with only letters and digits, because \
+                 some providers do not decode other characters",
+            ),
+            ProviderError::NoSecret | ProviderError::ClientRefused { .. } => (
+                "client_secret",
+                "copy the ID and the current secret of a confidential client from the provider",
+            ),
+            ProviderError::Request { .. } => {
+                ("issuer", "check the issuer URL; a provider with a private authority needs `ca`")
+            }
+            _ => ("issuer", "check the issuer URL and the provider's settings"),
         };
-        let offered = self.check_provider(&new).await?.scopes_supported.unwrap_or_default();
-        let usual = defaults::LOGIN_SCOPES.into_iter().filter(|scope| offered.iter().any(|it| it == scope));
-        new.scopes = request.scopes.unwrap_or(Vec::from_iter(usual).join(" "));
-        self.put_provider(None, new).await
-    }
+        let host = cx.shared.map().host_name(cx.shared.host);
+        let what = format!("{host} cannot use login provider {}: {error}", provider.name);
+        ApiError::new(ErrorKind::Refused, what).hint(hint).field(field)
+    };
 
-    async fn set_login_provider(
-        self,
-        name: String,
-        request: SetLoginProvider,
-    ) -> Result<api::LoginProvider, ApiError> {
-        super::races::Race::ForSettings.run(|| self.replace_provider(&name, request.clone())).await
-    }
+    let metadata = Metadata::discover(provider).await.map_err(refused)?;
+    metadata
+        .check_client(provider, &shown_provider(cx, &cx.shared.map(), provider).redirect_url)
+        .await
+        .map_err(refused)?;
+    Ok(metadata)
+}
 
-    async fn replace_provider(
-        &self,
-        name: &str,
-        request: SetLoginProvider,
-    ) -> Result<api::LoginProvider, ApiError> {
-        let found = self.newest_map().await.login_providers.get(name).map(|it| LoginProvider::clone(it));
-        let old = found.ok_or_else(|| ApiError::not_found(ObjectType::LoginProvider, name))?;
-        let kept = old.clone();
-        let new = LoginProvider {
-            client_id: request.client_id.unwrap_or(kept.client_id),
-            client_secret: request.client_secret.or(kept.client_secret),
-            ca: request.ca.or(kept.ca).filter(|it| !it.is_empty()),
-            groups_claim: request.groups_claim.unwrap_or(kept.groups_claim),
-            name_claim: request.name_claim.unwrap_or(kept.name_claim),
-            scopes: request.scopes.unwrap_or(kept.scopes),
-            ..kept
-        };
-        self.check_provider(&new).await?;
-        self.put_provider(Some(old), new).await
-    }
-
-    async fn remove_login_provider(self, name: String) -> Result<(), ApiError> {
-        self.propose(Command::Access(AccessCommand::RemoveLoginProvider { name: name.clone() })).await?;
-        self.audit(AccessAction::ProviderRemoved { name });
-        self.newest_map().await;
-        Ok(())
-    }
-
-    async fn put_provider(
-        &self,
-        old: Option<LoginProvider>,
-        new: LoginProvider,
-    ) -> Result<api::LoginProvider, ApiError> {
-        let is_new = old.is_none();
-        let credential = match old {
-            None => NewCredential::LoginProvider(new.clone().into()),
-            Some(old) => NewCredential::ProviderSettings { old: old.into(), new: new.clone().into() },
-        };
-        let map = self.issue(credential).await?;
-        let shown = self.shown_provider(&map, &new);
-        self.audit(AccessAction::ProviderSet {
-            name: shown.name.clone(),
-            issuer: shown.issuer.clone(),
-            is_new,
-        });
-        Ok(shown)
-    }
-
-    async fn check_provider(&self, provider: &LoginProvider) -> Result<Metadata, ApiError> {
-        check_fields(provider)?;
-
-        let refused = |error: ProviderError| {
-            let (field, hint) = match error {
-                ProviderError::ClientRefused { .. } if has_encoded_characters(provider) => (
-                    "client_secret",
-                    "check the ID and the secret; if both are right, use ones with only letters and digits, because \
-                     some providers do not decode other characters",
-                ),
-                ProviderError::NoSecret | ProviderError::ClientRefused { .. } => (
-                    "client_secret",
-                    "copy the ID and the current secret of a confidential client from the provider",
-                ),
-                ProviderError::Request { .. } => {
-                    ("issuer", "check the issuer URL; a provider with a private authority needs `ca`")
-                }
-                _ => ("issuer", "check the issuer URL and the provider's settings"),
-            };
-            let host = self.shared.map().host_name(self.shared.host);
-            let what = format!("{host} cannot use login provider {}: {error}", provider.name);
-            ApiError::new(ErrorKind::Refused, what).hint(hint).field(field)
-        };
-
-        let metadata = Metadata::discover(provider).await.map_err(refused)?;
-        metadata
-            .check_client(provider, &self.shown_provider(&self.shared.map(), provider).redirect_url)
-            .await
-            .map_err(refused)?;
-        Ok(metadata)
-    }
-
-    fn shown_provider(&self, map: &ClusterMap, provider: &LoginProvider) -> api::LoginProvider {
-        let LoginProvider { name, issuer, client_id, ca, groups_claim, name_claim, scopes, .. } =
-            provider.clone();
-        let console = view::console_url(
-            self.shared.map().console_certificate.as_deref(),
-            self.shared.config.api_address(),
-        );
-        api::LoginProvider {
-            id: map.assigned_id(ObjectType::LoginProvider, &name),
-            revision: view::revision_of(map, ObjectType::LoginProvider, &name),
-            redirect_url: redirect_url(&console, &name),
-            needs_secret: provider.client_secret.is_none(),
-            created_ms: provider.created.as_millis(),
-            name,
-            issuer,
-            client_id,
-            ca,
-            groups_claim,
-            name_claim,
-            scopes,
-        }
+fn shown_provider(cx: &Context, map: &ClusterMap, provider: &LoginProvider) -> api::LoginProvider {
+    let LoginProvider { name, issuer, client_id, ca, groups_claim, name_claim, scopes, .. } =
+        provider.clone();
+    let console = view::console_url(
+        cx.shared.map().console_certificate.as_deref(),
+        cx.shared.config.api_address(),
+    );
+    api::LoginProvider {
+        id: map.assigned_id(ObjectType::LoginProvider, &name),
+        revision: view::revision_of(map, ObjectType::LoginProvider, &name),
+        redirect_url: redirect_url(&console, &name),
+        needs_secret: provider.client_secret.is_none(),
+        created_ms: provider.created.as_millis(),
+        name,
+        issuer,
+        client_id,
+        ca,
+        groups_claim,
+        name_claim,
+        scopes,
     }
 }
 

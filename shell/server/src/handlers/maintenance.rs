@@ -16,8 +16,8 @@ use holdfast_types::HostId;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&MAINTENANCE, |ask| ask.host.maintenance(ask.path))
-        .on(&MAINTAIN, |ask| ask.host.maintain(ask.path, ask.body))
+        .on(&MAINTENANCE, |ask| get_maintenance(ask.host, ask.path))
+        .on(&MAINTAIN, |ask| maintain(ask.host, ask.path, ask.body))
 }
 
 /// Converts a planned migration to its API representation: the target host, or the reason why the VM stays.
@@ -98,30 +98,28 @@ fn running_imports(map: &ClusterMap, host: HostId) -> impl Iterator<Item = Strin
         .map(|task| format!("Stopping the host interrupts task {}: {}.", task.id.0, task.description))
 }
 
-impl Context {
-    /// Returns the maintenance state of a host, given by ID or name.
-    async fn maintenance(self, host: String) -> Result<Maintenance, ApiError> {
-        let voters = self.shared.control.metrics().voters;
-        Ok(maintenance(&view::observed_map(&self.shared), &voters, self.find_host(&host)?))
-    }
+/// Returns the maintenance state of a host, given by ID or name.
+async fn get_maintenance(cx: Context, host: String) -> Result<Maintenance, ApiError> {
+    let voters = cx.shared.control.metrics().voters;
+    Ok(maintenance(&view::observed_map(&cx.shared), &voters, cx.find_host(&host)?))
+}
 
-    /// Enters or leaves maintenance mode.
-    async fn maintain(self, host: String, request: SetMaintenance) -> Result<Maintenance, ApiError> {
-        let host = self.find_host(&host)?;
-        let command = match request {
-            SetMaintenance { on, return_vms: false } => {
-                Command::Host(HostCommand::SetMaintenance { host, on, now: unix_seconds() })
-            }
-            SetMaintenance { on: false, .. } => Command::Placement(PlacementCommand::Recall { host }),
-            SetMaintenance { on: true, .. } => {
-                let error =
-                    ApiError::new(ErrorKind::Invalid, "no VM can return to a host that enters maintenance");
-                return Err(error.field("return_vms").hint("give `return_vms` when you end the maintenance"));
-            }
-        };
-        self.propose(command).await?;
-        self.audit(HostEvent::Maintenance { host, on: request.on });
-        let voters = self.shared.control.metrics().voters;
-        Ok(maintenance(&*self.newest_map().await, &voters, host))
-    }
+/// Enters or leaves maintenance mode.
+async fn maintain(cx: Context, host: String, request: SetMaintenance) -> Result<Maintenance, ApiError> {
+    let host = cx.find_host(&host)?;
+    let command = match request {
+        SetMaintenance { on, return_vms: false } => {
+            Command::Host(HostCommand::SetMaintenance { host, on, now: unix_seconds() })
+        }
+        SetMaintenance { on: false, .. } => Command::Placement(PlacementCommand::Recall { host }),
+        SetMaintenance { on: true, .. } => {
+            let error =
+                ApiError::new(ErrorKind::Invalid, "no VM can return to a host that enters maintenance");
+            return Err(error.field("return_vms").hint("give `return_vms` when you end the maintenance"));
+        }
+    };
+    cx.propose(command).await?;
+    cx.audit(HostEvent::Maintenance { host, on: request.on });
+    let voters = cx.shared.control.metrics().voters;
+    Ok(maintenance(&*cx.newest_map().await, &voters, host))
 }

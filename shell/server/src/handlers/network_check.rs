@@ -7,15 +7,13 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_control::observe::network_check::fetch_table;
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&NETWORK_CHECK, |ask| ask.host.network_check())
+    routes.on(&NETWORK_CHECK, |ask| network_check(ask.host))
 }
 
-impl Context {
-    /// Returns the results of the leader's last round.
-    async fn network_check(self) -> Result<NetworkCheck, ApiError> {
-        fetch_table(&self.shared).await.ok_or_else(|| {
-            ApiError::new(ErrorKind::Unreachable, "the leader, which checks the networks, does not answer")
-                .hint("ask another host; `holdfast status` shows which hosts this one reaches")
-        })
-    }
+/// Returns the results of the leader's last round.
+async fn network_check(cx: Context) -> Result<NetworkCheck, ApiError> {
+    fetch_table(&cx.shared).await.ok_or_else(|| {
+        ApiError::new(ErrorKind::Unreachable, "the leader, which checks the networks, does not answer")
+            .hint("ask another host; `holdfast status` shows which hosts this one reaches")
+    })
 }

@@ -28,17 +28,17 @@ const MAX_SHOWN: usize = 50;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&RULES, |ask| ask.host.rules(ask.query))
-        .on(&RULE, |ask| ask.host.rule(ask.path))
-        .on(&ADD_RULE, |ask| ask.host.add_rule(ask.body))
-        .on(&CHANGE_RULE, |ask| ask.host.change_rule(ask.path, ask.body))
-        .on(&DELETE_RULE, |ask| ask.host.delete_rule(ask.path))
+        .on(&RULES, |ask| rules(ask.host, ask.query))
+        .on(&RULE, |ask| rule(ask.host, ask.path))
+        .on(&ADD_RULE, |ask| add_rule(ask.host, ask.body))
+        .on(&CHANGE_RULE, |ask| change_rule(ask.host, ask.path, ask.body))
+        .on(&DELETE_RULE, |ask| delete_rule(ask.host, ask.path))
         .on(&VM_BALANCE, |ask| preview(view::observed_map(&ask.host.shared)))
-        .on(&CHANGE_VM_BALANCE, |ask| ask.host.change_vm_balance(ask.body))
+        .on(&CHANGE_VM_BALANCE, |ask| change_vm_balance(ask.host, ask.body))
         .on(&REBALANCE_VMS, |ask| {
-            ask.host.steer(PlacementCommand::Rebalance, ClusterAction::VmRebalanceRequested)
+            steer(ask.host, PlacementCommand::Rebalance, ClusterAction::VmRebalanceRequested)
         })
-        .on(&CANCEL_REBALANCE, |ask| ask.host.cancel_rebalance())
+        .on(&CANCEL_REBALANCE, |ask| cancel_rebalance(ask.host))
 }
 
 fn shown(map: &ClusterMap, plan: &Plan, book: &RuleBook, bound: &BoundRule) -> PlacementRule {
@@ -120,112 +120,110 @@ fn balance(map: &ClusterMap) -> VmBalance {
     }
 }
 
-impl Context {
-    async fn rules(self, query: ListQuery) -> Result<List<PlacementRule>, ApiError> {
-        let map = view::observed_map(&self.shared);
-        let plan = Plan::new(&map, false);
-        let book = RuleBook::new(&map);
-        let all = book.rules.iter().map(|bound| shown(&map, &plan, &book, bound)).collect();
-        query.page(all, map.version, |rule: &PlacementRule| rule.name.clone())
-    }
+async fn rules(cx: Context, query: ListQuery) -> Result<List<PlacementRule>, ApiError> {
+    let map = view::observed_map(&cx.shared);
+    let plan = Plan::new(&map, false);
+    let book = RuleBook::new(&map);
+    let all = book.rules.iter().map(|bound| shown(&map, &plan, &book, bound)).collect();
+    query.page(all, map.version, |rule: &PlacementRule| rule.name.clone())
+}
 
-    async fn rule(self, name: String) -> Result<PlacementRule, ApiError> {
-        find(&view::observed_map(&self.shared), &name)
-    }
+async fn rule(cx: Context, name: String) -> Result<PlacementRule, ApiError> {
+    find(&view::observed_map(&cx.shared), &name)
+}
 
-    async fn add_rule(
-        self,
-        AddRule { name, kind, vms, tags, hosts, domains, by_domain, strict }: AddRule,
-    ) -> Result<PlacementRule, ApiError> {
-        let map = self.newest_map().await;
-        let kind = match kind {
-            api::RuleKind::OnlyOn => RuleKind::OnlyOn(self.hosts_of_rule(&hosts)?),
-            _ if !hosts.is_empty() => {
-                return Err(rejected(CommandError::BadRule { name, fault: RuleFault::TakesNoHosts }));
-            }
-            api::RuleKind::Apart => RuleKind::Apart,
-            api::RuleKind::Together => RuleKind::Together,
-        };
-        let tags = tags.into_iter().collect();
-        let domains = domains.into_iter().collect();
-        let rule =
-            Rule { kind, vms: members(&map, &vms, "vms")?, is_strict: strict, tags, by_domain, domains }
-                .into();
-        self.save_rule(&name, PlacementCommand::AddRule { name: name.clone(), rule }).await
-    }
-
-    async fn change_rule(self, name: String, request: ChangeRule) -> Result<PlacementRule, ApiError> {
-        let map = self.newest_map().await;
-        let PlacementRule { vms: old, tags, .. } = find(&map, &name)?;
-        if let Some(absent) = request.remove_vms.iter().find(|vm| old.binary_search(vm).is_err()) {
-            return Err(ApiError::not_among(absent, "VMs", &old).field("remove_vms"));
+async fn add_rule(
+    cx: Context,
+    AddRule { name, kind, vms, tags, hosts, domains, by_domain, strict }: AddRule,
+) -> Result<PlacementRule, ApiError> {
+    let map = cx.newest_map().await;
+    let kind = match kind {
+        api::RuleKind::OnlyOn => RuleKind::OnlyOn(hosts_of_rule(&cx, &hosts)?),
+        _ if !hosts.is_empty() => {
+            return Err(rejected(CommandError::BadRule { name, fault: RuleFault::TakesNoHosts }));
         }
-        if let Some(absent) = request.remove_tags.iter().find(|tag| !tags.contains(tag)) {
-            return Err(ApiError::not_among(absent, "tags", &tags).field("remove_tags"));
-        }
-        let change = RuleChange {
-            vms: request.vms.map(|vms| members(&map, &vms, "vms")).transpose()?,
-            add_vms: members(&map, &request.add_vms, "add_vms")?,
-            remove_vms: members(&map, &request.remove_vms, "remove_vms")?,
-            hosts: request.hosts.map(|hosts| self.hosts_of_rule(&hosts)).transpose()?,
-            domains: request.domains.map(BTreeSet::from_iter),
-            is_strict: request.strict,
-            tags: request.tags.map(BTreeSet::from_iter),
-            add_tags: request.add_tags.into_iter().collect(),
-            remove_tags: request.remove_tags.into_iter().collect(),
-        };
-        self.save_rule(&name, PlacementCommand::ChangeRule { name: name.clone(), change: change.into() })
-            .await
-    }
+        api::RuleKind::Apart => RuleKind::Apart,
+        api::RuleKind::Together => RuleKind::Together,
+    };
+    let tags = tags.into_iter().collect();
+    let domains = domains.into_iter().collect();
+    let rule =
+        Rule { kind, vms: members(&map, &vms, "vms")?, is_strict: strict, tags, by_domain, domains }
+            .into();
+    save_rule(&cx, &name, PlacementCommand::AddRule { name: name.clone(), rule }).await
+}
 
-    fn hosts_of_rule(&self, names: &[String]) -> Result<BTreeSet<HostId>, ApiError> {
-        names.iter().map(|name| self.find_host(name).map_err(|error| error.field("hosts"))).collect()
+async fn change_rule(cx: Context, name: String, request: ChangeRule) -> Result<PlacementRule, ApiError> {
+    let map = cx.newest_map().await;
+    let PlacementRule { vms: old, tags, .. } = find(&map, &name)?;
+    if let Some(absent) = request.remove_vms.iter().find(|vm| old.binary_search(vm).is_err()) {
+        return Err(ApiError::not_among(absent, "VMs", &old).field("remove_vms"));
     }
-
-    async fn save_rule(&self, name: &str, command: PlacementCommand) -> Result<PlacementRule, ApiError> {
-        let before = self.newest_map().await;
-        self.propose(Command::Placement(command)).await?;
-        let map = self.newest_map().await;
-        let mut rule = find(&map, name)?;
-        let blocked = restarts_blocked_under(&map, name);
-        rule.warnings.extend(blocked.iter().map(|warning| format!("Virtual machine {warning}.")));
-        rule.warnings.extend(warnings_for_change(&before, &map, unix_seconds()));
-
-        let tagged = rule.tags.iter().map(|tag| format!("the VMs with the tag {tag}"));
-        let vms = name_some(tagged.chain(rule.vms.iter().cloned()), MAX_SHOWN);
-        let demand = match rule.kind {
-            _ if rule.by_domain => format!("{vms} in different failure domains"),
-            _ if !rule.domains.is_empty() => format!("{vms} in {}", name_some(&rule.domains, MAX_SHOWN)),
-            api::RuleKind::Apart => format!("{vms} apart"),
-            api::RuleKind::Together => format!("{vms} together"),
-            api::RuleKind::OnlyOn => format!("{vms} on {}", name_some(&rule.hosts, MAX_SHOWN)),
-        };
-        self.audit(ClusterAction::RuleSet { name: name.into(), demand, is_strict: rule.strict });
-        Ok(rule)
+    if let Some(absent) = request.remove_tags.iter().find(|tag| !tags.contains(tag)) {
+        return Err(ApiError::not_among(absent, "tags", &tags).field("remove_tags"));
     }
+    let change = RuleChange {
+        vms: request.vms.map(|vms| members(&map, &vms, "vms")).transpose()?,
+        add_vms: members(&map, &request.add_vms, "add_vms")?,
+        remove_vms: members(&map, &request.remove_vms, "remove_vms")?,
+        hosts: request.hosts.map(|hosts| hosts_of_rule(&cx, &hosts)).transpose()?,
+        domains: request.domains.map(BTreeSet::from_iter),
+        is_strict: request.strict,
+        tags: request.tags.map(BTreeSet::from_iter),
+        add_tags: request.add_tags.into_iter().collect(),
+        remove_tags: request.remove_tags.into_iter().collect(),
+    };
+    save_rule(&cx, &name, PlacementCommand::ChangeRule { name: name.clone(), change: change.into() })
+        .await
+}
 
-    async fn delete_rule(self, name: String) -> Result<(), ApiError> {
-        self.propose(Command::Placement(PlacementCommand::RemoveRule { name: name.clone() })).await?;
-        self.audit(ClusterAction::RuleDeleted { name });
-        self.newest_map().await;
-        Ok(())
-    }
+fn hosts_of_rule(cx: &Context, names: &[String]) -> Result<BTreeSet<HostId>, ApiError> {
+    names.iter().map(|name| cx.find_host(name).map_err(|error| error.field("hosts"))).collect()
+}
 
-    async fn change_vm_balance(
-        self,
-        ChangeVmBalance { automatic: on }: ChangeVmBalance,
-    ) -> Result<VmBalance, ApiError> {
-        self.steer(PlacementCommand::SetAutomatic { on }, ClusterAction::VmBalancing { on }).await
-    }
+async fn save_rule(cx: &Context, name: &str, command: PlacementCommand) -> Result<PlacementRule, ApiError> {
+    let before = cx.newest_map().await;
+    cx.propose(Command::Placement(command)).await?;
+    let map = cx.newest_map().await;
+    let mut rule = find(&map, name)?;
+    let blocked = restarts_blocked_under(&map, name);
+    rule.warnings.extend(blocked.iter().map(|warning| format!("Virtual machine {warning}.")));
+    rule.warnings.extend(warnings_for_change(&before, &map, unix_seconds()));
 
-    async fn cancel_rebalance(self) -> Result<VmBalance, ApiError> {
-        let requests = self.newest_map().await.vm_balancing.requests;
-        self.steer(PlacementCommand::EndRequests { requests }, ClusterAction::VmRebalanceCancelled).await
-    }
+    let tagged = rule.tags.iter().map(|tag| format!("the VMs with the tag {tag}"));
+    let vms = name_some(tagged.chain(rule.vms.iter().cloned()), MAX_SHOWN);
+    let demand = match rule.kind {
+        _ if rule.by_domain => format!("{vms} in different failure domains"),
+        _ if !rule.domains.is_empty() => format!("{vms} in {}", name_some(&rule.domains, MAX_SHOWN)),
+        api::RuleKind::Apart => format!("{vms} apart"),
+        api::RuleKind::Together => format!("{vms} together"),
+        api::RuleKind::OnlyOn => format!("{vms} on {}", name_some(&rule.hosts, MAX_SHOWN)),
+    };
+    cx.audit(ClusterAction::RuleSet { name: name.into(), demand, is_strict: rule.strict });
+    Ok(rule)
+}
 
-    async fn steer(self, command: PlacementCommand, event: ClusterAction) -> Result<VmBalance, ApiError> {
-        self.propose(Command::Placement(command)).await?;
-        self.audit(event);
-        preview(self.newest_map().await).await
-    }
+async fn delete_rule(cx: Context, name: String) -> Result<(), ApiError> {
+    cx.propose(Command::Placement(PlacementCommand::RemoveRule { name: name.clone() })).await?;
+    cx.audit(ClusterAction::RuleDeleted { name });
+    cx.newest_map().await;
+    Ok(())
+}
+
+async fn change_vm_balance(
+    cx: Context,
+    ChangeVmBalance { automatic: on }: ChangeVmBalance,
+) -> Result<VmBalance, ApiError> {
+    steer(cx, PlacementCommand::SetAutomatic { on }, ClusterAction::VmBalancing { on }).await
+}
+
+async fn cancel_rebalance(cx: Context) -> Result<VmBalance, ApiError> {
+    let requests = cx.newest_map().await.vm_balancing.requests;
+    steer(cx, PlacementCommand::EndRequests { requests }, ClusterAction::VmRebalanceCancelled).await
+}
+
+async fn steer(cx: Context, command: PlacementCommand, event: ClusterAction) -> Result<VmBalance, ApiError> {
+    cx.propose(Command::Placement(command)).await?;
+    cx.audit(event);
+    preview(cx.newest_map().await).await
 }

@@ -1,13 +1,12 @@
 //! Asks the hosts which disks they are preparing, so that a request can list them or wait for them.
 
+use holdfast_control::reports::{PreparingDisk, ask_for_reports};
 use crate::context::Context;
 use holdfast_api::ApiError;
 use holdfast_api::client::ANSWER_TIMEOUT;
 use holdfast_api::disks::{Disk, DiskState};
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Host};
 use holdfast_consensus::ProposeError;
-use holdfast_control::disks::preparing::PreparingDisk;
-use holdfast_control::observe::report::ask_for_reports;
 use holdfast_control::rejection::api_error;
 use holdfast_control::view;
 use holdfast_types::HostId;
@@ -47,95 +46,93 @@ impl ExpectedDisks {
     }
 }
 
-impl Context {
-    /// Proposes a command that creates volumes. If disks are lacking, retries as the disks being prepared
-    /// become ready.
-    pub(super) async fn propose_volume(
-        &self,
-        command: Command,
-        pool: &str,
-    ) -> Result<CommandResult, ApiError> {
-        self.shared.check_membership()?;
-        if self.caller().dry_run {
-            return self.simulate(command).await;
+/// Proposes a command that creates volumes. If disks are lacking, retries as the disks being prepared
+/// become ready.
+pub(super) async fn propose_volume(
+    cx: &Context,
+    command: Command,
+    pool: &str,
+) -> Result<CommandResult, ApiError> {
+    cx.shared.check_membership()?;
+    if cx.caller().dry_run {
+        return cx.simulate(command).await;
+    }
+
+    let asked = Instant::now();
+    let mut previous_list = None;
+    loop {
+        let is_last_attempt = Instant::now() >= asked + WAIT_FOR_DISKS;
+        cx.confirm_caller().await?;
+        let answer = cx.submit(command.clone()).await?;
+        if !answer.as_ref().is_err_and(lacks_disks) {
+            return answer.map_err(api_error);
         }
 
-        let asked = Instant::now();
-        let mut previous_list = None;
-        loop {
-            let is_last_attempt = Instant::now() >= asked + WAIT_FOR_DISKS;
-            self.confirm_caller().await?;
-            let answer = self.submit(command.clone()).await?;
-            if !answer.as_ref().is_err_and(lacks_disks) {
-                return answer.map_err(api_error);
-            }
-
-            // Propose again whenever the list of disks being prepared changes. An empty list alone is no
-            // reason to give up, because a disk may have become ready just after the proposal. Only equal
-            // lists before and after a proposal prove that nothing changed.
-            let mut listed = self.being_prepared(pool).await;
-            while previous_list.as_ref() == Some(&listed) && Instant::now() < listed.deadline(asked) {
-                sleep(POLL_INTERVAL).await;
-                listed = self.being_prepared(pool).await;
-            }
-
-            if is_last_attempt || previous_list.as_ref() == Some(&listed) {
-                let refused = answer.map_err(api_error);
-                return match listed.disks.is_empty() {
-                    true => refused,
-                    false => refused.map_err(|e| {
-                        e.hint(still_preparing_hint(&listed.disks, |host| self.shared.map().host_name(host)))
-                    }),
-                };
-            }
-            previous_list = Some(listed);
+        // Propose again whenever the list of disks being prepared changes. An empty list alone is no
+        // reason to give up, because a disk may have become ready just after the proposal. Only equal
+        // lists before and after a proposal prove that nothing changed.
+        let mut listed = being_prepared(cx, pool).await;
+        while previous_list.as_ref() == Some(&listed) && Instant::now() < listed.deadline(asked) {
+            sleep(POLL_INTERVAL).await;
+            listed = being_prepared(cx, pool).await;
         }
-    }
 
-    /// Returns the disks being prepared for `pool`, and the unreachable hosts that may be preparing more.
-    async fn being_prepared(&self, pool: &str) -> ExpectedDisks {
-        let map = self.shared.newest_map().await;
-        let (all, silent) = self.prepared_by(&map, |_| true).await;
-        let has_run = |host: &HostId| map.hosts.get(host).is_some_and(|n| n.incarnation.0 > 0);
-        ExpectedDisks {
-            disks: all.into_iter().filter(|d| d.pool == pool).collect(),
-            silent: silent
-                .into_iter()
-                .filter(|host| has_run(host) && map.disks_of(*host).next().is_none())
-                .collect(),
+        if is_last_attempt || previous_list.as_ref() == Some(&listed) {
+            let refused = answer.map_err(api_error);
+            return match listed.disks.is_empty() {
+                true => refused,
+                false => refused.map_err(|e| {
+                    e.hint(still_preparing_hint(&listed.disks, |host| cx.shared.map().host_name(host)))
+                }),
+            };
         }
+        previous_list = Some(listed);
     }
+}
 
-    /// Returns the disks being prepared on the hosts that `is_asked` selects, and the hosts that did not answer.
-    async fn prepared_by(
-        &self,
-        map: &ClusterMap,
-        is_asked: impl Fn(&Host) -> bool,
-    ) -> (Vec<PreparingDisk>, BTreeSet<HostId>) {
-        let hosts = map.working_hosts().filter(|n| is_asked(n)).map(|n| n.id).collect();
-        let reports = ask_for_reports(&self.shared, map, hosts).await;
-        (reports.answered.into_values().flat_map(|r| r.preparing).collect(), reports.silent)
+/// Returns the disks being prepared for `pool`, and the unreachable hosts that may be preparing more.
+async fn being_prepared(cx: &Context, pool: &str) -> ExpectedDisks {
+    let map = cx.shared.newest_map().await;
+    let (all, silent) = prepared_by(cx, &map, |_| true).await;
+    let has_run = |host: &HostId| map.hosts.get(host).is_some_and(|n| n.incarnation.0 > 0);
+    ExpectedDisks {
+        disks: all.into_iter().filter(|d| d.pool == pool).collect(),
+        silent: silent
+            .into_iter()
+            .filter(|host| has_run(host) && map.disks_of(*host).next().is_none())
+            .collect(),
     }
+}
 
-    /// Returns the map for display, and the API representation of the disks that it lacks because they are still
-    /// being prepared.
-    pub(super) async fn map_and_preparing_disks(&self) -> (Arc<ClusterMap>, Vec<Disk>) {
-        let (prepared, _) = self.prepared_by(&view::observed_map(&self.shared), |_| true).await;
-        // A host stops listing a disk as soon as its own map has it, so this map must be read afterwards.
-        let map = match view::Connectivity::now(&self.shared).lost_majority() {
-            true => view::observed_map(&self.shared),
-            false => self.shared.newest_map().await,
-        };
-        let to_come = prepared.iter().filter(|d| !is_known(&map, d)).map(to_api_disk).collect();
-        (map, to_come)
-    }
+/// Returns the disks being prepared on the hosts that `is_asked` selects, and the hosts that did not answer.
+async fn prepared_by(
+    cx: &Context,
+    map: &ClusterMap,
+    is_asked: impl Fn(&Host) -> bool,
+) -> (Vec<PreparingDisk>, BTreeSet<HostId>) {
+    let hosts = map.working_hosts().filter(|n| is_asked(n)).map(|n| n.id).collect();
+    let reports = ask_for_reports(&cx.shared, map, hosts).await;
+    (reports.answered.into_values().flat_map(|r| r.preparing).collect(), reports.silent)
+}
 
-    /// Returns the disks being prepared on hosts that have no disk yet. Other hosts are not queried.
-    pub(super) async fn preparing_first_disks(&self, map: &ClusterMap) -> Vec<(HostId, String)> {
-        let (prepared, _) = self.prepared_by(map, |n| map.disks_of(n.id).next().is_none()).await;
-        let to_come = prepared.iter().filter(|d| !is_known(map, d));
-        to_come.map(|d| (d.host, d.path.display().to_string())).collect()
-    }
+/// Returns the map for display, and the API representation of the disks that it lacks because they are still
+/// being prepared.
+pub(super) async fn map_and_preparing_disks(cx: &Context) -> (Arc<ClusterMap>, Vec<Disk>) {
+    let (prepared, _) = prepared_by(cx, &view::observed_map(&cx.shared), |_| true).await;
+    // A host stops listing a disk as soon as its own map has it, so this map must be read afterwards.
+    let map = match view::Connectivity::now(&cx.shared).lost_majority() {
+        true => view::observed_map(&cx.shared),
+        false => cx.shared.newest_map().await,
+    };
+    let to_come = prepared.iter().filter(|d| !is_known(&map, d)).map(to_api_disk).collect();
+    (map, to_come)
+}
+
+/// Returns the disks being prepared on hosts that have no disk yet. Other hosts are not queried.
+pub(super) async fn preparing_first_disks(cx: &Context, map: &ClusterMap) -> Vec<(HostId, String)> {
+    let (prepared, _) = prepared_by(cx, map, |n| map.disks_of(n.id).next().is_none()).await;
+    let to_come = prepared.iter().filter(|d| !is_known(map, d));
+    to_come.map(|d| (d.host, d.path.display().to_string())).collect()
 }
 
 /// Returns true if the cluster map already has this disk. A host may finish preparing a disk just after

@@ -17,8 +17,8 @@ const MAX_PREVIEW_MOVES: usize = 20;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&REBALANCING, |ask| ask.host.rebalancing(ask.path))
-        .on(&SET_REBALANCING, |ask| ask.host.set_rebalancing(ask.path, ask.body))
+        .on(&REBALANCING, |ask| get_rebalancing(ask.host, ask.path))
+        .on(&SET_REBALANCING, |ask| set_rebalancing(ask.host, ask.path, ask.body))
 }
 
 fn rebalancing(map: &ClusterMap, pool: String) -> Result<Rebalancing, ApiError> {
@@ -59,17 +59,15 @@ fn copy_move(map: &ClusterMap, copy: BalanceMove, running: bool) -> Option<CopyM
     })
 }
 
-impl Context {
-    /// Returns the pool's balance and plan. A paused pool has a plan too.
-    async fn rebalancing(self, pool: String) -> Result<Rebalancing, ApiError> {
-        rebalancing(&view::observed_map(&self.shared), pool)
-    }
+/// Returns the pool's balance and plan. A paused pool has a plan too.
+async fn get_rebalancing(cx: Context, pool: String) -> Result<Rebalancing, ApiError> {
+    rebalancing(&view::observed_map(&cx.shared), pool)
+}
 
-    /// Pauses or resumes the rebalancing.
-    async fn set_rebalancing(self, pool: String, request: SetRebalancing) -> Result<Rebalancing, ApiError> {
-        let SetRebalancing { paused } = request;
-        self.propose(Command::Pool(PoolCommand::PauseBalancing { pool: pool.clone(), paused })).await?;
-        self.audit(ClusterAction::Rebalancing { pool: pool.clone(), paused });
-        rebalancing(&*self.newest_map().await, pool)
-    }
+/// Pauses or resumes the rebalancing.
+async fn set_rebalancing(cx: Context, pool: String, request: SetRebalancing) -> Result<Rebalancing, ApiError> {
+    let SetRebalancing { paused } = request;
+    cx.propose(Command::Pool(PoolCommand::PauseBalancing { pool: pool.clone(), paused })).await?;
+    cx.audit(ClusterAction::Rebalancing { pool: pool.clone(), paused });
+    rebalancing(&*cx.newest_map().await, pool)
 }

@@ -1,5 +1,6 @@
 //! API handlers for the rehearsals of backups.
 
+use super::backups::begin_backup_task;
 use crate::context::Context;
 use crate::delegation::denied;
 use crate::routes::Routes;
@@ -14,8 +15,8 @@ use holdfast_events::{BackupAction, Object};
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&REHEARSE, |ask| ask.host.rehearse(ask.path.0, ask.path.1, ask.body))
-        .on(&REHEARSAL_SCREEN, |ask| ask.host.rehearsal_screen(ask.path.0, ask.path.1))
+        .on(&REHEARSE, |ask| rehearse(ask.host, ask.path.0, ask.path.1, ask.body))
+        .on(&REHEARSAL_SCREEN, |ask| rehearsal_screen(ask.host, ask.path.0, ask.path.1))
 }
 
 pub(super) fn status(map: &ClusterMap, subject: Subject, target: &str) -> RehearsalStatus {
@@ -28,36 +29,34 @@ pub(super) fn status(map: &ClusterMap, subject: Subject, target: &str) -> Rehear
     }
 }
 
-impl Context {
-    async fn rehearse(self, name: String, target: String, request: Rehearse) -> Result<Task, ApiError> {
-        let map = self.newest_map().await;
-        let vm = self.find_vm(&map, &name)?;
-        delegation::check_rehearsal(&map, &self.caller().rights, (vm.id, &target)).map_err(denied)?;
-        let asker = self.new_task(&map, String::new());
-        let command = rehearsals::begin(
-            &HostIndex::new(&map),
-            (vm, &target),
-            request.wait_seconds,
-            asker,
-            unix_seconds(),
-        );
-        let command = command.map_err(|reason| {
-            ApiError::new(ErrorKind::Refused, format!("a copy of {name} cannot start: {reason}"))
-                .hint("make room on a host that can run it, and try again")
-        })?;
-        let task = self.begin_backup_task(command).await?;
-        self.audit(BackupAction::Requested {
-            of: Object::Vm(name),
-            task: task.id,
-            work: task.description.clone(),
-        });
-        Ok(task)
-    }
+async fn rehearse(cx: Context, name: String, target: String, request: Rehearse) -> Result<Task, ApiError> {
+    let map = cx.newest_map().await;
+    let vm = cx.find_vm(&map, &name)?;
+    delegation::check_rehearsal(&map, &cx.caller().rights, (vm.id, &target)).map_err(denied)?;
+    let asker = cx.new_task(&map, String::new());
+    let command = rehearsals::begin(
+        &HostIndex::new(&map),
+        (vm, &target),
+        request.wait_seconds,
+        asker,
+        unix_seconds(),
+    );
+    let command = command.map_err(|reason| {
+        ApiError::new(ErrorKind::Refused, format!("a copy of {name} cannot start: {reason}"))
+            .hint("make room on a host that can run it, and try again")
+    })?;
+    let task = begin_backup_task(&cx, command).await?;
+    cx.audit(BackupAction::Requested {
+        of: Object::Vm(name),
+        task: task.id,
+        work: task.description.clone(),
+    });
+    Ok(task)
+}
 
-    async fn rehearsal_screen(self, name: String, target: String) -> Result<RehearsalScreen, ApiError> {
-        let map = self.newest_map().await;
-        let vm = self.find_vm(&map, &name)?;
-        let state = map.backup_state(Subject::Vm(vm.id), &target);
-        pictures::fetch(&self.shared, &map, state.and_then(|state| state.rehearsals.last.as_deref())).await
-    }
+async fn rehearsal_screen(cx: Context, name: String, target: String) -> Result<RehearsalScreen, ApiError> {
+    let map = cx.newest_map().await;
+    let vm = cx.find_vm(&map, &name)?;
+    let state = map.backup_state(Subject::Vm(vm.id), &target);
+    pictures::fetch(&cx.shared, &map, state.and_then(|state| state.rehearsals.last.as_deref())).await
 }

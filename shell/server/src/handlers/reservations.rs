@@ -10,22 +10,20 @@ use holdfast_events::VolumeAction;
 use holdfast_types::{ReservationType, VolumeId};
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&UNRESERVE_VOLUME, |ask| ask.host.unreserve_volume(ask.path))
+    routes.on(&UNRESERVE_VOLUME, |ask| unreserve_volume(ask.host, ask.path))
 }
 
-impl Context {
-    /// Succeeds without an event if the volume has nothing to clear.
-    async fn unreserve_volume(self, name: String) -> Result<(), ApiError> {
-        self.shared.check_membership()?;
-        self.confirm_caller().await?;
-        let map = self.confirmed_map().await?;
-        let volume = self.find_volume(&name)?.id;
-        if map.is_reserved(volume) {
-            reservations::clear(&self.shared, volume).await?;
-            self.audit(VolumeAction::Unreserved { name });
-        }
-        Ok(())
+/// Succeeds without an event if the volume has nothing to clear.
+async fn unreserve_volume(cx: Context, name: String) -> Result<(), ApiError> {
+    cx.shared.check_membership()?;
+    cx.confirm_caller().await?;
+    let map = cx.confirmed_map().await?;
+    let volume = cx.find_volume(&name)?.id;
+    if map.is_reserved(volume) {
+        reservations::clear(&cx.shared, volume).await?;
+        cx.audit(VolumeAction::Unreserved { name });
     }
+    Ok(())
 }
 
 /// Returns `None` if the volume has no key and no reservation.

@@ -1,5 +1,8 @@
 //! Starts a restore in place.
 
+use super::volumes::check_no_clients;
+use super::backups::begin_backup_task;
+use super::snapshots::overwrite_refused;
 use super::vm_refusals::is_running;
 use crate::context::Context;
 use crate::delegation::denied;
@@ -157,65 +160,63 @@ fn overwritten(
     Ok((Subject::Vm(vm.id), manifest.disks.iter().zip(0..).map(pair).collect::<Result<_, ApiError>>()?))
 }
 
-impl Context {
-    /// Starts the task that overwrites the disks of an existing VM or volume with a backup. A damaged backup needs
-    /// `accept_loss`, and volumes with clients need `force`.
-    pub(super) async fn restore_in_place(
-        &self,
-        target: String,
-        backup: String,
-        manifest: &Manifest,
-        request: RestoreBackup,
-    ) -> Result<Task, ApiError> {
-        if request.new_identity
-            || request.pool.is_some()
-            || request.copies.is_some()
-            || request.network.is_some()
-            || !request.networks.is_empty()
-        {
-            return Err(ApiError::new(ErrorKind::Invalid, "a restore in place changes only the disks")
-                .hint("omit `pool`, `copies`, `network` and `new_identity`"));
-        }
-
-        let map = self.newest_map().await;
-        let (subject, volumes) = overwritten(self, &map, manifest, &request)?;
-        // A restored successor of the backup's VM may have appeared since the request was admitted.
-        self.require(&map, (ObjectType::Backup, &backup), |reach| reach.has(subject))?;
-        check_snapshot(&map, &self.caller().rights, subject).map_err(denied)?;
-
-        let ids: Vec<VolumeId> = volumes.iter().map(|(volume, _)| *volume).collect();
-        let is_damaged = map
-            .backup_damage(&target)
-            .is_some_and(|it| it.affected.contains(&backup) || it.differing.contains(&backup));
-        if is_damaged
-            && !request.accept_loss
-            && let Some(warning) = map.backup_warning(&target, &backup)
-        {
-            return Err(conflict(
-                format!("backup {backup:.8} {warning}"),
-                &format!(
-                    "choose another backup, use `accept_loss`, or {}",
-                    self.admins_step("restore it as a new object")
-                ),
-            ));
-        }
-        if !request.force {
-            self.check_no_clients(&map, &ids, "force").await?;
-        }
-
-        let work = format!("restore backup {backup:.8} into {}", map.describe(subject));
-        let task = self.new_task(&map, work.clone()).into();
-        let accept_loss = request.accept_loss;
-        let now = unix_seconds();
-        let buses = buses(manifest, subject, &volumes);
-        let command =
-            RestoreCommand::InPlace { target, backup, subject, volumes, buses, accept_loss, task, now };
-
-        let task = match self.begin_backup_task(BackupCommand::Restoring(command)).await {
-            Ok(task) => task,
-            Err(error) => return Err(self.overwrite_refused(subject, error).await),
-        };
-        self.audit(BackupAction::Restoring { to: object_of(&map, subject), task: task.id, work });
-        Ok(task)
+/// Starts the task that overwrites the disks of an existing VM or volume with a backup. A damaged backup needs
+/// `accept_loss`, and volumes with clients need `force`.
+pub(super) async fn restore_in_place(
+    cx: &Context,
+    target: String,
+    backup: String,
+    manifest: &Manifest,
+    request: RestoreBackup,
+) -> Result<Task, ApiError> {
+    if request.new_identity
+        || request.pool.is_some()
+        || request.copies.is_some()
+        || request.network.is_some()
+        || !request.networks.is_empty()
+    {
+        return Err(ApiError::new(ErrorKind::Invalid, "a restore in place changes only the disks")
+            .hint("omit `pool`, `copies`, `network` and `new_identity`"));
     }
+
+    let map = cx.newest_map().await;
+    let (subject, volumes) = overwritten(cx, &map, manifest, &request)?;
+    // A restored successor of the backup's VM may have appeared since the request was admitted.
+    cx.require(&map, (ObjectType::Backup, &backup), |reach| reach.has(subject))?;
+    check_snapshot(&map, &cx.caller().rights, subject).map_err(denied)?;
+
+    let ids: Vec<VolumeId> = volumes.iter().map(|(volume, _)| *volume).collect();
+    let is_damaged = map
+        .backup_damage(&target)
+        .is_some_and(|it| it.affected.contains(&backup) || it.differing.contains(&backup));
+    if is_damaged
+        && !request.accept_loss
+        && let Some(warning) = map.backup_warning(&target, &backup)
+    {
+        return Err(conflict(
+            format!("backup {backup:.8} {warning}"),
+            &format!(
+                "choose another backup, use `accept_loss`, or {}",
+                cx.admins_step("restore it as a new object")
+            ),
+        ));
+    }
+    if !request.force {
+        check_no_clients(cx, &map, &ids, "force").await?;
+    }
+
+    let work = format!("restore backup {backup:.8} into {}", map.describe(subject));
+    let task = cx.new_task(&map, work.clone()).into();
+    let accept_loss = request.accept_loss;
+    let now = unix_seconds();
+    let buses = buses(manifest, subject, &volumes);
+    let command =
+        RestoreCommand::InPlace { target, backup, subject, volumes, buses, accept_loss, task, now };
+
+    let task = match begin_backup_task(cx, BackupCommand::Restoring(command)).await {
+        Ok(task) => task,
+        Err(error) => return Err(overwrite_refused(cx, subject, error).await),
+    };
+    cx.audit(BackupAction::Restoring { to: object_of(&map, subject), task: task.id, work });
+    Ok(task)
 }

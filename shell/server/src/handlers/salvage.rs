@@ -16,9 +16,9 @@ use std::ops::Range;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&SALVAGE_VOLUME, |ask| ask.host.salvage_volume(ask.path))
-        .on(&SALVAGE_ALL, |ask| ask.host.salvage_all())
-        .on(&VOLUME_LOSSES, |ask| ask.host.losses(ask.path, ask.query))
+        .on(&SALVAGE_VOLUME, |ask| salvage_volume(ask.host, ask.path))
+        .on(&SALVAGE_ALL, |ask| salvage_all(ask.host))
+        .on(&VOLUME_LOSSES, |ask| losses(ask.host, ask.path, ask.query))
 }
 
 /// Number of ranges after which a list of losses ends with the current segment.
@@ -60,99 +60,97 @@ fn command(volume: VolumeId) -> SingleCommand {
     SingleCommand::Volume(VolumeCommand::Salvage { volume, now: unix_seconds() })
 }
 
-impl Context {
-    async fn salvage_volume(self, name: String) -> Result<Salvaged, ApiError> {
-        let map = self.confirmed_map().await?;
-        self.salvage(&map, [self.find_stored_volume(&name)?.id].into()).await
+async fn salvage_volume(cx: Context, name: String) -> Result<Salvaged, ApiError> {
+    let map = cx.confirmed_map().await?;
+    salvage(&cx, &map, [cx.find_stored_volume(&name)?.id].into()).await
+}
+
+async fn salvage_all(cx: Context) -> Result<Salvaged, ApiError> {
+    let map = cx.confirmed_map().await?;
+    let volumes = map.volumes_to_salvage();
+    if volumes.is_empty() {
+        return Err(ApiError::new(ErrorKind::Refused, "no volume can be salvaged now").hint(
+            "a volume waits for an absent host or disk until you declare that lost; `holdfast status` has the steps",
+        ));
+    }
+    salvage(&cx, &map, volumes).await
+}
+
+/// Makes volumes usable again by giving up the data that no current copy has, and reports the losses. A dry run only
+/// reports.
+///
+/// A stray copy is one that a recovery of the control plane has forgotten. A volume is mixed if its segments may now
+/// be from different times.
+async fn salvage(cx: &Context, map: &ClusterMap, volumes: BTreeSet<VolumeId>) -> Result<Salvaged, ApiError> {
+    let volumes = try_out(map, volumes)?;
+
+    let mut stale = map.stale_volumes();
+    stale.retain(|id, it| it.given_up > 0 && volumes.contains(id));
+    let mut done = Salvaged { losses: holdfast_health::stale_losses(map, &stale), ..Salvaged::default() };
+    done.losses.extend(holdfast_health::lost_disk_losses(map, &volumes));
+
+    let volumes = Vec::from_iter(volumes.iter().filter_map(|id| map.volumes.get(id)));
+    if !cx.caller().dry_run {
+        let on_salvaged = |position: usize| {
+            let volume = volumes[position];
+            if map.format < Format::V0_2 {
+                tokio::spawn(snapshots::restore_boundary(cx.shared.clone(), volume.id));
+            }
+            cx.audit(VolumeAction::Salvaged { name: volume.name.clone() });
+        };
+        let commands = volumes.iter().map(|volume| command(volume.id)).collect();
+        cx.propose_together(commands, on_salvaged).await?;
     }
 
-    async fn salvage_all(self) -> Result<Salvaged, ApiError> {
-        let map = self.confirmed_map().await?;
-        let volumes = map.volumes_to_salvage();
-        if volumes.is_empty() {
-            return Err(ApiError::new(ErrorKind::Refused, "no volume can be salvaged now").hint(
-                "a volume waits for an absent host or disk until you declare that lost; `holdfast status` has the steps",
+    // The survivor of a lost quorum may lag by another amount in each segment.
+    let mut uneven = holdfast_cluster::losses(map);
+    uneven.retain(|loss| loss.in_doubt > 0 && loss.segments > 1);
+
+    for volume in volumes {
+        done.losses.extend(holdfast_health::damage_losses(map, volume));
+        done.losses.extend(holdfast_health::gone_losses(map, volume));
+        if let Some(advice) = holdfast_health::awaited_copies_advice(map, volume.id) {
+            done.losses.push(format!("A part of volume {} keeps waiting: {advice}.", volume.name));
+        }
+        if map.format >= Format::V0_2 {
+            done.lost.extend(
+                map.ranges_without_copy(volume.id).into_iter().map(|range| show(&volume.name, range)),
+            );
+        }
+
+        let has_stray = map.segments_of(volume.id).any(|info| map.best_stray_copy(info).is_some());
+        if has_stray {
+            done.losses.push(format!(
+                "The copies of volume {} that a recovery had forgotten may lack the latest writes. A salvage cuts \
+                 the power of a virtual machine that uses it.",
+                volume.name
             ));
         }
-        self.salvage(&map, volumes).await
-    }
-
-    /// Makes volumes usable again by giving up the data that no current copy has, and reports the losses. A dry run only
-    /// reports.
-    ///
-    /// A stray copy is one that a recovery of the control plane has forgotten. A volume is mixed if its segments may now
-    /// be from different times.
-    async fn salvage(&self, map: &ClusterMap, volumes: BTreeSet<VolumeId>) -> Result<Salvaged, ApiError> {
-        let volumes = try_out(map, volumes)?;
-
-        let mut stale = map.stale_volumes();
-        stale.retain(|id, it| it.given_up > 0 && volumes.contains(id));
-        let mut done = Salvaged { losses: holdfast_health::stale_losses(map, &stale), ..Salvaged::default() };
-        done.losses.extend(holdfast_health::lost_disk_losses(map, &volumes));
-
-        let volumes = Vec::from_iter(volumes.iter().filter_map(|id| map.volumes.get(id)));
-        if !self.caller().dry_run {
-            let on_salvaged = |position: usize| {
-                let volume = volumes[position];
-                if map.format < Format::V0_2 {
-                    tokio::spawn(snapshots::restore_boundary(self.shared.clone(), volume.id));
-                }
-                self.audit(VolumeAction::Salvaged { name: volume.name.clone() });
-            };
-            let commands = volumes.iter().map(|volume| command(volume.id)).collect();
-            self.propose_together(commands, on_salvaged).await?;
+        done.volumes.push(volume.name.clone());
+        // A forgotten copy may be older than the volume's other segments, or may have been catching up.
+        let has_mixing = stale.get(&volume.id).is_some_and(|it| it.mixing.is_some());
+        if has_stray || has_mixing || uneven.iter().any(|loss| loss.volume == volume.name) {
+            done.mixed.push(volume.name.clone());
         }
-
-        // The survivor of a lost quorum may lag by another amount in each segment.
-        let mut uneven = holdfast_cluster::losses(map);
-        uneven.retain(|loss| loss.in_doubt > 0 && loss.segments > 1);
-
-        for volume in volumes {
-            done.losses.extend(holdfast_health::damage_losses(map, volume));
-            done.losses.extend(holdfast_health::gone_losses(map, volume));
-            if let Some(advice) = holdfast_health::awaited_copies_advice(map, volume.id) {
-                done.losses.push(format!("A part of volume {} keeps waiting: {advice}.", volume.name));
-            }
-            if map.format >= Format::V0_2 {
-                done.lost.extend(
-                    map.ranges_without_copy(volume.id).into_iter().map(|range| show(&volume.name, range)),
-                );
-            }
-
-            let has_stray = map.segments_of(volume.id).any(|info| map.best_stray_copy(info).is_some());
-            if has_stray {
-                done.losses.push(format!(
-                    "The copies of volume {} that a recovery had forgotten may lack the latest writes. A salvage cuts \
-                     the power of a virtual machine that uses it.",
-                    volume.name
-                ));
-            }
-            done.volumes.push(volume.name.clone());
-            // A forgotten copy may be older than the volume's other segments, or may have been catching up.
-            let has_mixing = stale.get(&volume.id).is_some_and(|it| it.mixing.is_some());
-            if has_stray || has_mixing || uneven.iter().any(|loss| loss.volume == volume.name) {
-                done.mixed.push(volume.name.clone());
-            }
-        }
-        Ok(done)
     }
+    Ok(done)
+}
 
-    async fn losses(self, name: String, query: LossQuery) -> Result<Losses, ApiError> {
-        let map = self.newest_map().await;
-        let volume = self.find_stored_volume(&name)?.id;
-        let state = match &query.snapshot {
-            Some(snapshot) => find_snapshot(&map, Subject::Volume(volume), snapshot)?[0],
-            None => SnapshotId::live(volume),
-        };
+async fn losses(cx: Context, name: String, query: LossQuery) -> Result<Losses, ApiError> {
+    let map = cx.newest_map().await;
+    let volume = cx.find_stored_volume(&name)?.id;
+    let state = match &query.snapshot {
+        Some(snapshot) => find_snapshot(&map, Subject::Volume(volume), snapshot)?[0],
+        None => SnapshotId::live(volume),
+    };
 
-        let mut lost = Vec::new();
-        for index in map.segments_with_losses(state).into_iter().filter(|index| *index >= query.from) {
-            if lost.len() >= PAGE_RANGES {
-                return Ok(Losses { lost, next: Some(index) });
-            }
-            let ranges = snapshots::queries::lost_in_segment(&self.shared, state, index).await?;
-            lost.extend(ranges.into_iter().map(|range| show(&name, range)));
+    let mut lost = Vec::new();
+    for index in map.segments_with_losses(state).into_iter().filter(|index| *index >= query.from) {
+        if lost.len() >= PAGE_RANGES {
+            return Ok(Losses { lost, next: Some(index) });
         }
-        Ok(Losses { lost, next: None })
+        let ranges = snapshots::queries::lost_in_segment(&cx.shared, state, index).await?;
+        lost.extend(ranges.into_iter().map(|range| show(&name, range)));
     }
+    Ok(Losses { lost, next: None })
 }

@@ -1,6 +1,11 @@
 //! API handlers for snapshots and their schedules.
 
-use super::bin::api_holders;
+use super::clones::{clone_volume, flatten_volume, clone_vm};
+use super::volumes::check_no_clients;
+use super::vms::restarts_blocked_by;
+use holdfast_control::view::schedules::{api_schedule, cluster_schedule, subject_type};
+use crate::deletions::api_holders;
+use crate::find::find_subject;
 use super::vm_refusals::{is_running, require_fit};
 use crate::context::Context;
 use crate::delegation::denied;
@@ -16,13 +21,11 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandError, Format, Holders, LeftOut, NewSnapshot, SingleCommand, SnapshotCommand,
     Subject,
 };
-use holdfast_control::backups::subject_type;
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{TypedResult, rejected, unexpected_result};
 use holdfast_control::snapshots::rollback::check_before_stop;
 use holdfast_control::snapshots::{queries, take_new, timed_name};
 use holdfast_control::unix_seconds;
-use holdfast_control::view::schedules::{api_schedule, cluster_schedule};
 use holdfast_director::delegation::check_snapshot;
 use holdfast_director::fit::Demand;
 use holdfast_director::obstacles::running_user;
@@ -44,21 +47,21 @@ pub(super) fn routes(routes: Routes) -> Routes {
     let add = |routes: Routes, of: SubjectType| {
         let Endpoints { list, create, delete, rollback, schedule, unschedule } = of.endpoints();
         routes
-            .on(list, move |ask| ask.host.snapshots(of, ask.path, ask.query))
-            .on(create, move |ask| ask.host.create_snapshot(of, ask.path, ask.body))
-            .on(delete, move |ask| ask.host.delete_snapshot(of, ask.path.0, ask.path.1))
-            .on(rollback, move |ask| ask.host.roll_back(of, ask.path.0, ask.path.1, ask.body))
-            .on(schedule, move |ask| ask.host.schedule_snapshots(of, ask.path, Some(ask.body)))
+            .on(list, move |ask| snapshots(ask.host, of, ask.path, ask.query))
+            .on(create, move |ask| create_snapshot(ask.host, of, ask.path, ask.body))
+            .on(delete, move |ask| delete_snapshot(ask.host, of, ask.path.0, ask.path.1))
+            .on(rollback, move |ask| roll_back(ask.host, of, ask.path.0, ask.path.1, ask.body))
+            .on(schedule, move |ask| schedule_snapshots(ask.host, of, ask.path, Some(ask.body)))
             .on(unschedule, move |ask| async move {
-                ask.host.schedule_snapshots(of, ask.path, None).await.map(drop)
+                schedule_snapshots(ask.host, of, ask.path, None).await.map(drop)
             })
     };
     [SubjectType::Volume, SubjectType::Vm]
         .into_iter()
         .fold(routes, add)
-        .on(&CLONE_VOLUME, |ask| ask.host.clone_volume(ask.path, ask.body))
-        .on(&FLATTEN_VOLUME, |ask| ask.host.flatten_volume(ask.path))
-        .on(&CLONE_VM, |ask| ask.host.clone_vm(ask.path, ask.body))
+        .on(&CLONE_VOLUME, |ask| clone_volume(ask.host, ask.path, ask.body))
+        .on(&FLATTEN_VOLUME, |ask| flatten_volume(ask.host, ask.path))
+        .on(&CLONE_VM, |ask| clone_vm(ask.host, ask.path, ask.body))
 }
 
 /// The operation for which a snapshot is looked up.
@@ -66,15 +69,6 @@ pub(super) fn routes(routes: Routes) -> Routes {
 pub(super) enum Purpose {
     Clone,
     Rollback,
-}
-
-pub(super) fn find_subject(map: &ClusterMap, of: SubjectType, name: &str) -> Result<Subject, ApiError> {
-    let found = match of {
-        SubjectType::Volume => map.volume_named(name).map(|volume| Subject::Volume(volume.id)),
-        SubjectType::Vm => map.vm_named(name).map(|vm| Subject::Vm(vm.id)),
-        SubjectType::Image => map.images.get(name).map(|image| Subject::Image(image.volume)),
-    };
-    found.ok_or_else(|| ApiError::not_found(of.object_type(), name))
 }
 
 /// Returns the IDs of a named snapshot, one for each volume that it includes.
@@ -210,223 +204,221 @@ fn list(
     SnapshotList { items: items.collect(), current: sum(&live), schedule }
 }
 
-impl Context {
-    async fn snapshots(
-        self,
-        of: SubjectType,
-        name: String,
-        query: SnapshotQuery,
-    ) -> Result<SnapshotList, ApiError> {
-        let map = self.newest_map().await;
-        let subject = find_subject(&map, of, &name)?;
-        let usage = match query.sizes {
-            true => timeout(
-                USAGE_TIMEOUT,
-                queries::usage(&self.shared, &map, &map.volumes_with_snapshots_of(subject)),
-            )
-            .await
-            .ok(),
-            false => None,
-        };
-        Ok(list(&map, subject, usage.flatten().as_ref()))
+async fn snapshots(
+    cx: Context,
+    of: SubjectType,
+    name: String,
+    query: SnapshotQuery,
+) -> Result<SnapshotList, ApiError> {
+    let map = cx.newest_map().await;
+    let subject = find_subject(&map, of, &name)?;
+    let usage = match query.sizes {
+        true => timeout(
+            USAGE_TIMEOUT,
+            queries::usage(&cx.shared, &map, &map.volumes_with_snapshots_of(subject)),
+        )
+        .await
+        .ok(),
+        false => None,
+    };
+    Ok(list(&map, subject, usage.flatten().as_ref()))
+}
+
+/// Takes a snapshot, and returns when it is complete.
+pub(super) async fn create_snapshot(
+    cx: Context,
+    of: SubjectType,
+    name: String,
+    request: CreateSnapshot,
+) -> Result<api::Snapshot, ApiError> {
+    let request = request.normalized();
+    let attempt = || try_snapshot(&cx, of, &name, request.clone());
+    super::races::Race::ForName { is_given: request.name.is_some() }.run(attempt).await
+}
+
+async fn try_snapshot(
+    cx: &Context,
+    of: SubjectType,
+    name: &str,
+    request: CreateSnapshot,
+) -> Result<api::Snapshot, ApiError> {
+    let map = cx.newest_map().await;
+    let subject = find_subject(&map, of, name)?;
+    let CreateSnapshot { name, description } = request;
+    let name = name.unwrap_or_else(|| timed_name(&map, subject, ""));
+    let kind = SnapshotKind::Manual;
+    let now = unix_seconds();
+    check_snapshot(&map, &cx.caller().rights, subject).map_err(denied)?;
+    cx.confirm_caller().await?;
+
+    // The second check of the share must run even if the client goes away.
+    let new = NewSnapshot { subject, name: name.clone(), description, kind, now };
+    tokio::spawn(take_within_share(cx.clone(), new)).await.map_err(|_| unexpected_result())??;
+
+    cx.audit(SnapshotAction::Taken { of: object_of(&map, subject), name: name.clone() });
+    let all = list(&cx.shared.map(), subject, None).items;
+    all.into_iter().find(|snapshot| snapshot.name == name).ok_or_else(unexpected_result)
+}
+
+/// Takes a snapshot, and deletes it again if parallel requests have used up the caller's share meanwhile.
+async fn take_within_share(cx: Context, new: NewSnapshot) -> Result<(), ApiError> {
+    let subject = new.subject;
+    let snapshots = take_new(&cx.shared, new).await?;
+    if !cx.is_delegate() {
+        return Ok(());
     }
 
-    /// Takes a snapshot, and returns when it is complete.
-    pub(super) async fn create_snapshot(
-        self,
-        of: SubjectType,
-        name: String,
-        request: CreateSnapshot,
-    ) -> Result<api::Snapshot, ApiError> {
-        let request = request.normalized();
-        let attempt = || self.try_snapshot(of, &name, request.clone());
-        super::races::Race::ForName { is_given: request.name.is_some() }.run(attempt).await
+    let delete = SnapshotCommand::Delete { snapshots };
+    let without_it = map_after(&cx.shared.map(), &[SingleCommand::Snapshot(delete.clone())]);
+    let verdict = check_snapshot(&without_it.map_err(rejected)?, &cx.caller().rights, subject);
+    if verdict.is_err() {
+        cx.propose(Command::Snapshot(delete)).await?;
     }
+    verdict.map_err(denied)
+}
 
-    async fn try_snapshot(
-        &self,
-        of: SubjectType,
-        name: &str,
-        request: CreateSnapshot,
-    ) -> Result<api::Snapshot, ApiError> {
-        let map = self.newest_map().await;
-        let subject = find_subject(&map, of, name)?;
-        let CreateSnapshot { name, description } = request;
-        let name = name.unwrap_or_else(|| timed_name(&map, subject, ""));
-        let kind = SnapshotKind::Manual;
-        let now = unix_seconds();
-        check_snapshot(&map, &self.caller().rights, subject).map_err(denied)?;
-        self.confirm_caller().await?;
+async fn delete_snapshot(
+    cx: Context,
+    of: SubjectType,
+    name: String,
+    snapshot: String,
+) -> Result<Deleted, ApiError> {
+    let map = cx.newest_map().await;
+    let subject = find_subject(&map, of, &name)?;
+    let snapshots = find_snapshot(&map, subject, &snapshot)?;
+    cx.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: snapshots.clone() })).await?;
+    let after = cx.newest_map().await;
+    let held_by = api_holders(&after, &Holders::new(&after).of_snapshots(snapshots));
+    let deleted = Deleted { held_by, ..Deleted::default() };
+    cx.audit(SnapshotAction::Deleted {
+        of: object_of(&map, subject),
+        name: snapshot,
+        held_by: deleted.holders(),
+    });
+    Ok(deleted)
+}
 
-        // The second check of the share must run even if the client goes away.
-        let new = NewSnapshot { subject, name: name.clone(), description, kind, now };
-        tokio::spawn(self.clone().take_within_share(new)).await.map_err(|_| unexpected_result())??;
+async fn roll_back(
+    cx: Context,
+    of: SubjectType,
+    name: String,
+    snapshot: String,
+    request: Rollback,
+) -> Result<Task, ApiError> {
+    // Continue even if the client goes away, so that a VM which was stopped for this is started again.
+    let begun = tokio::spawn(async move {
+        let subject = find_subject(&*cx.newest_map().await, of, &name)?;
+        begin_rollback(&cx, subject, &snapshot, request).await
+    });
+    begun.await.map_err(|_| unexpected_result())?
+}
 
-        self.audit(SnapshotAction::Taken { of: object_of(&map, subject), name: name.clone() });
-        let all = list(&self.shared.map(), subject, None).items;
-        all.into_iter().find(|snapshot| snapshot.name == name).ok_or_else(unexpected_result)
-    }
+/// Sets the schedule, or removes it.
+async fn schedule_snapshots(
+    cx: Context,
+    of: SubjectType,
+    name: String,
+    schedule: Option<api::Schedule>,
+) -> Result<api::ScheduleChange, ApiError> {
+    let map = cx.newest_map().await;
+    let subject = find_subject(&map, of, &name)?;
+    let is_set = schedule.is_some();
+    let schedule = schedule.map(cluster_schedule).transpose()?;
+    cx.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule: schedule.clone() }))
+        .await?;
+    let beyond = schedule.map(|new| map.snapshots_beyond(subject, &new)).filter(|count| *count > 0);
+    let loss = beyond
+        .map(|count| format!("The schedule will delete {count} of the existing snapshots of {name}."));
+    cx.audit(SnapshotAction::Scheduled { of: of.named(&name), is_set });
+    Ok(api::ScheduleChange { losses: loss.into_iter().collect() })
+}
 
-    /// Takes a snapshot, and deletes it again if parallel requests have used up the caller's share meanwhile.
-    async fn take_within_share(self, new: NewSnapshot) -> Result<(), ApiError> {
-        let subject = new.subject;
-        let snapshots = take_new(&self.shared, new).await?;
-        if !self.is_delegate() {
-            return Ok(());
+/// Starts the task that rolls a VM or a volume back to the snapshot `name`. With `request.restart`, a running VM is
+/// stopped first and started afterwards.
+pub(super) async fn begin_rollback(
+    cx: &Context,
+    subject: Subject,
+    name: &str,
+    request: Rollback,
+) -> Result<Task, ApiError> {
+    let map = cx.newest_map().await;
+    let snapshots = find_whole_snapshot(cx, &map, subject, name, (Purpose::Rollback, request.partial))?;
+    check_snapshot(&map, &cx.caller().rights, subject).map_err(denied)?;
+
+    let what = format!("roll {} back to snapshot {name}", map.describe(subject));
+    let task = cx.new_task(&map, what).into();
+    let volumes: Vec<_> = snapshots.iter().map(|id| id.volume).collect();
+    let mut stopping = None;
+
+    // Check who uses the volumes. `run_of` returns the running process of a VM, with its host.
+    match (subject, run_of(&map, subject)) {
+        (_, Some(run)) if !map.is_responsive(run.host) => {
+            let what = format!(
+                "{} is down, so {} cannot be stopped",
+                map.host_name(run.host),
+                map.describe(subject)
+            );
+            return Err(ApiError::new(ErrorKind::Conflict, what).hint(SILENT_HOST_HINT));
         }
-
-        let delete = SnapshotCommand::Delete { snapshots };
-        let without_it = map_after(&self.shared.map(), &[SingleCommand::Snapshot(delete.clone())]);
-        let verdict = check_snapshot(&without_it.map_err(rejected)?, &self.caller().rights, subject);
-        if verdict.is_err() {
-            self.propose(Command::Snapshot(delete)).await?;
+        (Subject::Vm(_), Some(_)) if !request.restart => {
+            let what = format!("{} is running", map.describe(subject));
+            return Err(
+                ApiError::new(ErrorKind::Conflict, what).hint("shut it down first, or use `restart`")
+            );
         }
-        verdict.map_err(denied)
-    }
-
-    async fn delete_snapshot(
-        self,
-        of: SubjectType,
-        name: String,
-        snapshot: String,
-    ) -> Result<Deleted, ApiError> {
-        let map = self.newest_map().await;
-        let subject = find_subject(&map, of, &name)?;
-        let snapshots = find_snapshot(&map, subject, &snapshot)?;
-        self.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: snapshots.clone() })).await?;
-        let after = self.newest_map().await;
-        let held_by = api_holders(&after, &Holders::new(&after).of_snapshots(snapshots));
-        let deleted = Deleted { held_by, ..Deleted::default() };
-        self.audit(SnapshotAction::Deleted {
-            of: object_of(&map, subject),
-            name: snapshot,
-            held_by: deleted.holders(),
-        });
-        Ok(deleted)
-    }
-
-    async fn roll_back(
-        self,
-        of: SubjectType,
-        name: String,
-        snapshot: String,
-        request: Rollback,
-    ) -> Result<Task, ApiError> {
-        // Continue even if the client goes away, so that a VM which was stopped for this is started again.
-        let begun = tokio::spawn(async move {
-            let subject = find_subject(&*self.newest_map().await, of, &name)?;
-            self.begin_rollback(subject, &snapshot, request).await
-        });
-        begun.await.map_err(|_| unexpected_result())?
-    }
-
-    /// Sets the schedule, or removes it.
-    async fn schedule_snapshots(
-        self,
-        of: SubjectType,
-        name: String,
-        schedule: Option<api::Schedule>,
-    ) -> Result<api::ScheduleChange, ApiError> {
-        let map = self.newest_map().await;
-        let subject = find_subject(&map, of, &name)?;
-        let is_set = schedule.is_some();
-        let schedule = schedule.map(cluster_schedule).transpose()?;
-        self.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule: schedule.clone() }))
-            .await?;
-        let beyond = schedule.map(|new| map.snapshots_beyond(subject, &new)).filter(|count| *count > 0);
-        let loss = beyond
-            .map(|count| format!("The schedule will delete {count} of the existing snapshots of {name}."));
-        self.audit(SnapshotAction::Scheduled { of: of.named(&name), is_set });
-        Ok(api::ScheduleChange { losses: loss.into_iter().collect() })
-    }
-
-    /// Starts the task that rolls a VM or a volume back to the snapshot `name`. With `request.restart`, a running VM is
-    /// stopped first and started afterwards.
-    pub(super) async fn begin_rollback(
-        &self,
-        subject: Subject,
-        name: &str,
-        request: Rollback,
-    ) -> Result<Task, ApiError> {
-        let map = self.newest_map().await;
-        let snapshots = find_whole_snapshot(self, &map, subject, name, (Purpose::Rollback, request.partial))?;
-        check_snapshot(&map, &self.caller().rights, subject).map_err(denied)?;
-
-        let what = format!("roll {} back to snapshot {name}", map.describe(subject));
-        let task = self.new_task(&map, what).into();
-        let volumes: Vec<_> = snapshots.iter().map(|id| id.volume).collect();
-        let mut stopping = None;
-
-        // Check who uses the volumes. `run_of` returns the running process of a VM, with its host.
-        match (subject, run_of(&map, subject)) {
-            (_, Some(run)) if !map.is_responsive(run.host) => {
-                let what = format!(
-                    "{} is down, so {} cannot be stopped",
-                    map.host_name(run.host),
-                    map.describe(subject)
-                );
-                return Err(ApiError::new(ErrorKind::Conflict, what).hint(SILENT_HOST_HINT));
+        (Subject::Vm(_), Some(_)) if map.format < Format::V0_2 => {
+            return Err(rejected(CommandError::FormatNotAgreed)
+                .hint("stop the VM first, or run `holdfast cluster confirm-upgrade` once all hosts are upgraded"));
+        }
+        (Subject::Vm(vm), Some(_)) => {
+            if !cx.caller().dry_run {
+                // The check must delete its snapshot even if the client goes away.
+                let check =
+                    tokio::spawn(check_before_stop(cx.shared.clone(), subject, snapshots.clone()));
+                check.await.map_err(|_| unexpected_result())??;
             }
-            (Subject::Vm(_), Some(_)) if !request.restart => {
-                let what = format!("{} is running", map.describe(subject));
-                return Err(
-                    ApiError::new(ErrorKind::Conflict, what).hint("shut it down first, or use `restart`")
-                );
+            stopping = map.vms.get(&vm);
+            if let Some(vm) = stopping {
+                require_fit(&*cx.newest_map().await, Demand::Restart(&[&**vm]))?;
             }
-            (Subject::Vm(_), Some(_)) if map.format < Format::V0_2 => {
-                return Err(rejected(CommandError::FormatNotAgreed)
-                    .hint("stop the VM first, or run `holdfast cluster confirm-upgrade` once all hosts are upgraded"));
-            }
-            (Subject::Vm(vm), Some(_)) => {
-                if !self.caller().dry_run {
-                    // The check must delete its snapshot even if the client goes away.
-                    let check =
-                        tokio::spawn(check_before_stop(self.shared.clone(), subject, snapshots.clone()));
-                    check.await.map_err(|_| unexpected_result())??;
-                }
-                stopping = map.vms.get(&vm);
-                if let Some(vm) = stopping {
-                    require_fit(&*self.newest_map().await, Demand::Restart(&[&**vm]))?;
-                }
-            }
-            _ if request.force => {}
-            (Subject::Volume(volume), _) if map.writers.get(&volume).is_some_and(|w| w.process.is_some()) => {
-                // Leave the refusal to the control plane, which names the VM that uses the volume.
-            }
-            _ => self.check_no_clients(&map, &volumes, "force").await?,
         }
-
-        let now = unix_seconds();
-        let begin = match stopping {
-            Some(vm) => SnapshotCommand::StopAndRollBack { vm: vm.id, snapshots, task, now },
-            None => SnapshotCommand::Rollback { subject, snapshots, task, now },
-        };
-        let task = match self.propose(Command::Snapshot(begin)).await {
-            Ok(result) => result.into_task()?,
-            Err(error) => return Err(self.overwrite_refused(subject, error).await),
-        };
-
-        if let Some(vm) = stopping {
-            self.audit(VmEvent::PowerRequested { request: PowerRequest::Stop }.of(&vm.name));
+        _ if request.force => {}
+        (Subject::Volume(volume), _) if map.writers.get(&volume).is_some_and(|w| w.process.is_some()) => {
+            // Leave the refusal to the control plane, which names the VM that uses the volume.
         }
-        self.audit(SnapshotAction::RollingBack { of: object_of(&map, subject), name: name.to_owned() });
-
-        let shown = self.show_new_task(task).await?;
-        let after = self.newest_map().await;
-        Ok(Task { warnings: self.restarts_blocked_by(&map, &after, None), ..shown })
+        _ => check_no_clients(cx, &map, &volumes, "force").await?,
     }
 
-    /// Explains a failed proposal to overwrite the subject's volumes. A VM may have started since the request's checks.
-    pub(super) async fn overwrite_refused(&self, subject: Subject, error: ApiError) -> ApiError {
-        // The usual advice for a used volume is to detach it, which would take the disk from its guest.
-        if &*error.code != "volume-used" {
-            return error;
-        }
-        let map = self.newest_map().await;
-        match (subject, running_user(&map, subject)) {
-            (Subject::Vm(_), Some(vm)) => is_running(&vm.name),
-            (_, Some(vm)) => error.hint(format!("shut {} down first", vm.name)),
-            (_, None) => error.hint("try again when it is no longer in use"),
-        }
+    let now = unix_seconds();
+    let begin = match stopping {
+        Some(vm) => SnapshotCommand::StopAndRollBack { vm: vm.id, snapshots, task, now },
+        None => SnapshotCommand::Rollback { subject, snapshots, task, now },
+    };
+    let task = match cx.propose(Command::Snapshot(begin)).await {
+        Ok(result) => result.into_task()?,
+        Err(error) => return Err(overwrite_refused(cx, subject, error).await),
+    };
+
+    if let Some(vm) = stopping {
+        cx.audit(VmEvent::PowerRequested { request: PowerRequest::Stop }.of(&vm.name));
+    }
+    cx.audit(SnapshotAction::RollingBack { of: object_of(&map, subject), name: name.to_owned() });
+
+    let shown = cx.show_new_task(task).await?;
+    let after = cx.newest_map().await;
+    Ok(Task { warnings: restarts_blocked_by(cx, &map, &after, None), ..shown })
+}
+
+/// Explains a failed proposal to overwrite the subject's volumes. A VM may have started since the request's checks.
+pub(super) async fn overwrite_refused(cx: &Context, subject: Subject, error: ApiError) -> ApiError {
+    // The usual advice for a used volume is to detach it, which would take the disk from its guest.
+    if &*error.code != "volume-used" {
+        return error;
+    }
+    let map = cx.newest_map().await;
+    match (subject, running_user(&map, subject)) {
+        (Subject::Vm(_), Some(vm)) => is_running(&vm.name),
+        (_, Some(vm)) => error.hint(format!("shut {} down first", vm.name)),
+        (_, None) => error.hint("try again when it is no longer in use"),
     }
 }

@@ -1,7 +1,7 @@
 //! API handler for load charts, which cover up to a year. Every host aggregates the data from its own
 //! flight recorder.
 
-use super::named::Named;
+use super::named::{Named, find_named};
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::stats::{CLUSTER_STATS, Chart, Line, OBJECT_STATS, Stats, StatsQuery, Unit};
@@ -28,8 +28,8 @@ const COARSE_STEP_MINUTES: u64 = 5;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&CLUSTER_STATS, |ask| ask.host.stats(None, ask.query))
-        .on(&OBJECT_STATS, |ask| ask.host.stats(Some(ask.path), ask.query))
+        .on(&CLUSTER_STATS, |ask| stats(ask.host, None, ask.query))
+        .on(&OBJECT_STATS, |ask| stats(ask.host, Some(ask.path), ask.query))
 }
 
 /// Builds the flight recorder query that divides the last `hours` into equal time steps, one per chart point.
@@ -49,71 +49,69 @@ fn steps(hours: u16, now_ms: u64) -> StatsRequest {
     StatsRequest { from_ms, step_ms, steps: steps as usize, noted_ms, volumes: None, vm: None }
 }
 
-impl Context {
-    /// Returns the charts of a host, a volume or a VM, or of the whole cluster without an `object`. The hosts return sums
-    /// for each time step, which are added up here.
-    async fn charts(&self, object: Option<&str>, query: StatsQuery) -> Result<Stats, ApiError> {
-        let hours = query.hours.unwrap_or(holdfast_control::defaults::STATS_HOURS);
-        if !(1..=MAX_HOURS).contains(&hours) {
-            let what = format!("charts cover 1 to {MAX_HOURS} hours, not {hours}");
-            return Err(ApiError::new(ErrorKind::Invalid, what).field("hours"));
-        }
-
-        let map = view::observed_map(&self.shared);
-        let named = object.map(|text| self.find_named(&map, text)).transpose()?;
-        let mut asked = steps(hours, unix_ms());
-        let mut only_host = None;
-        let mut cpus = 0;
-        match named {
-            None => {}
-            Some(Named::Host(host)) => only_host = Some(host),
-            Some(Named::Volume(volume)) => asked.volumes = Some(vec![volume.id.0]),
-            Some(Named::Vm(vm)) => {
-                asked.volumes = Some(vm.spec.disks.iter().map(|disk| disk.volume.0).collect());
-                asked.vm = Some(vm.id.0);
-                cpus = vm.spec.settings.cpus;
-            }
-        }
-
-        let hosts = map
-            .hosts
-            .keys()
-            .copied()
-            .filter(|host| only_host.is_none_or(|only_host| *host == only_host))
-            .collect();
-        let if_complete = |steps: Option<Vec<Sums>>| steps.filter(|steps| steps.len() == asked.steps);
-        let request = |_| GetStats { asked: asked.clone() };
-        let Answers { answered, silent } =
-            self.shared.peers.ask_hosts(&map, hosts, REPLY_TIMEOUT, request, if_complete).await;
-        let silent: Vec<u16> = silent.iter().map(|host| host.0).collect();
-
-        let mut answers = answered.into_values();
-        let mut sums = answers.next().unwrap_or_else(|| vec![Sums::default(); asked.steps]);
-        for other in answers {
-            sums.iter_mut().zip(&other).for_each(|(sum, other)| sum.add_workload(other));
-        }
-        if !silent.is_empty() {
-            // Show time steps without load as gaps in the chart (zero recorded minutes), because a host that
-            // did not reply may have had load then.
-            sums.iter_mut().filter(|sum| sum.is_idle()).for_each(|sum| sum.minutes = 0);
-        }
-
-        let mut charts = if only_host.is_some() {
-            host_charts(&sums)
-        } else if asked.vm.is_some() {
-            vm_charts(&sums, cpus)
-        } else {
-            Vec::new()
-        };
-        charts.extend(io_charts(&sums));
-        Ok(Stats { from_ms: asked.from_ms, step_ms: asked.step_ms, charts, unreachable_hosts: silent })
+/// Returns the charts of a host, a volume or a VM, or of the whole cluster without an `object`. The hosts return sums
+/// for each time step, which are added up here.
+async fn charts(cx: &Context, object: Option<&str>, query: StatsQuery) -> Result<Stats, ApiError> {
+    let hours = query.hours.unwrap_or(holdfast_control::defaults::STATS_HOURS);
+    if !(1..=MAX_HOURS).contains(&hours) {
+        let what = format!("charts cover 1 to {MAX_HOURS} hours, not {hours}");
+        return Err(ApiError::new(ErrorKind::Invalid, what).field("hours"));
     }
 
-    /// Returns charts for a VM, host or volume; the name is looked up in that order. A prefix selects the
-    /// type, as in `volume:web`. `None` selects the whole cluster.
-    async fn stats(self, object: Option<String>, query: StatsQuery) -> Result<Stats, ApiError> {
-        self.charts(object.as_deref(), query).await
+    let map = view::observed_map(&cx.shared);
+    let named = object.map(|text| find_named(cx, &map, text)).transpose()?;
+    let mut asked = steps(hours, unix_ms());
+    let mut only_host = None;
+    let mut cpus = 0;
+    match named {
+        None => {}
+        Some(Named::Host(host)) => only_host = Some(host),
+        Some(Named::Volume(volume)) => asked.volumes = Some(vec![volume.id.0]),
+        Some(Named::Vm(vm)) => {
+            asked.volumes = Some(vm.spec.disks.iter().map(|disk| disk.volume.0).collect());
+            asked.vm = Some(vm.id.0);
+            cpus = vm.spec.settings.cpus;
+        }
     }
+
+    let hosts = map
+        .hosts
+        .keys()
+        .copied()
+        .filter(|host| only_host.is_none_or(|only_host| *host == only_host))
+        .collect();
+    let if_complete = |steps: Option<Vec<Sums>>| steps.filter(|steps| steps.len() == asked.steps);
+    let request = |_| GetStats { asked: asked.clone() };
+    let Answers { answered, silent } =
+        cx.shared.peers.ask_hosts(&map, hosts, REPLY_TIMEOUT, request, if_complete).await;
+    let silent: Vec<u16> = silent.iter().map(|host| host.0).collect();
+
+    let mut answers = answered.into_values();
+    let mut sums = answers.next().unwrap_or_else(|| vec![Sums::default(); asked.steps]);
+    for other in answers {
+        sums.iter_mut().zip(&other).for_each(|(sum, other)| sum.add_workload(other));
+    }
+    if !silent.is_empty() {
+        // Show time steps without load as gaps in the chart (zero recorded minutes), because a host that
+        // did not reply may have had load then.
+        sums.iter_mut().filter(|sum| sum.is_idle()).for_each(|sum| sum.minutes = 0);
+    }
+
+    let mut charts = if only_host.is_some() {
+        host_charts(&sums)
+    } else if asked.vm.is_some() {
+        vm_charts(&sums, cpus)
+    } else {
+        Vec::new()
+    };
+    charts.extend(io_charts(&sums));
+    Ok(Stats { from_ms: asked.from_ms, step_ms: asked.step_ms, charts, unreachable_hosts: silent })
+}
+
+/// Returns charts for a VM, host or volume; the name is looked up in that order. A prefix selects the
+/// type, as in `volume:web`. `None` selects the whole cluster.
+async fn stats(cx: Context, object: Option<String>, query: StatsQuery) -> Result<Stats, ApiError> {
+    charts(&cx, object.as_deref(), query).await
 }
 
 fn chart(title: &str, unit: Unit, lines: Vec<Line>) -> Chart {

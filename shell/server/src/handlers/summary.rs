@@ -14,49 +14,47 @@ use holdfast_health as health;
 use std::collections::BTreeMap;
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&SUMMARY, |ask| ask.host.summary()).on(&VM_SUMMARIES, |ask| ask.host.vm_summaries())
+    routes.on(&SUMMARY, |ask| summary(ask.host)).on(&VM_SUMMARIES, |ask| vm_summaries(ask.host))
 }
 
-impl Context {
-    async fn summary(self) -> Result<Summary, ApiError> {
-        let map = view::observed_map(&self.shared);
-        let now = unix_seconds();
-        let mut answers = load::ask(&self.shared, &map, map.hosts.keys().copied().collect()).await;
-        let hosts = Vec::from_iter(map.hosts.keys().map(|id| HostSummary {
-            host: id.0,
-            cpus: map.hosts[id].capabilities.as_ref().map_or(0, |has| has.cpus.into()),
-            memory: map.hosts[id].capabilities.as_ref().map_or(0, |has| u64::from(has.memory_mib) << 20),
-            live: answers.remove(id).map(|answer| answer.host),
-        }));
-        let mut backups = BTreeMap::new();
-        for vm in map.real_vms() {
-            *backups.entry(protection(&map, vm, map.moment(now))).or_insert(0) += 1;
-        }
-        Ok(Summary {
-            total: total(&hosts),
-            hosts,
-            ha: super::ha::status(&self.shared, &map),
-            backups: backups.into_iter().map(|(state, vms)| ProtectionCount { state, vms }).collect(),
-            restarts: restarts(&map, now),
-        })
+async fn summary(cx: Context) -> Result<Summary, ApiError> {
+    let map = view::observed_map(&cx.shared);
+    let now = unix_seconds();
+    let mut answers = load::ask(&cx.shared, &map, map.hosts.keys().copied().collect()).await;
+    let hosts = Vec::from_iter(map.hosts.keys().map(|id| HostSummary {
+        host: id.0,
+        cpus: map.hosts[id].capabilities.as_ref().map_or(0, |has| has.cpus.into()),
+        memory: map.hosts[id].capabilities.as_ref().map_or(0, |has| u64::from(has.memory_mib) << 20),
+        live: answers.remove(id).map(|answer| answer.host),
+    }));
+    let mut backups = BTreeMap::new();
+    for vm in map.real_vms() {
+        *backups.entry(protection(&map, vm, map.moment(now))).or_insert(0) += 1;
     }
+    Ok(Summary {
+        total: total(&hosts),
+        hosts,
+        ha: super::ha::status(&cx.shared, &map),
+        backups: backups.into_iter().map(|(state, vms)| ProtectionCount { state, vms }).collect(),
+        restarts: restarts(&map, now),
+    })
+}
 
-    async fn vm_summaries(self) -> Result<VmSummaries, ApiError> {
-        let map = view::observed_map(&self.shared);
-        let visible = self.visible(&map);
-        let vms = Vec::from_iter(map.real_vms().filter(|vm| visible.has(Subject::Vm(vm.id))));
-        let hosts = vms.iter().filter_map(|vm| Some(vm.run?.host)).collect();
-        let answers = load::ask(&self.shared, &map, hosts).await;
-        let now = map.moment(unix_seconds());
-        let vms = vms.into_iter().map(|vm| VmSummary {
-            id: vm.id.0,
-            load: vm.run.and_then(|run| answers.get(&run.host)?.processes.get(&run.process.0).copied()),
-            disk_load: vm.run.and_then(|run| answers.get(&run.host)?.disk_load(vm, run.process)),
-            backup: protection(&map, vm, now),
-            last_backup_ms: health::last_backup(&map, vm).map(|at| at.as_millis()),
-        });
-        Ok(VmSummaries { at_ms: now.date.as_millis(), vms: vms.collect() })
-    }
+async fn vm_summaries(cx: Context) -> Result<VmSummaries, ApiError> {
+    let map = view::observed_map(&cx.shared);
+    let visible = cx.visible(&map);
+    let vms = Vec::from_iter(map.real_vms().filter(|vm| visible.has(Subject::Vm(vm.id))));
+    let hosts = vms.iter().filter_map(|vm| Some(vm.run?.host)).collect();
+    let answers = load::ask(&cx.shared, &map, hosts).await;
+    let now = map.moment(unix_seconds());
+    let vms = vms.into_iter().map(|vm| VmSummary {
+        id: vm.id.0,
+        load: vm.run.and_then(|run| answers.get(&run.host)?.processes.get(&run.process.0).copied()),
+        disk_load: vm.run.and_then(|run| answers.get(&run.host)?.disk_load(vm, run.process)),
+        backup: protection(&map, vm, now),
+        last_backup_ms: health::last_backup(&map, vm).map(|at| at.as_millis()),
+    });
+    Ok(VmSummaries { at_ms: now.date.as_millis(), vms: vms.collect() })
 }
 
 fn total(hosts: &[HostSummary]) -> Option<TotalLoad> {

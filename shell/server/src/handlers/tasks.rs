@@ -1,22 +1,25 @@
 //! API handlers for tasks.
 
+use super::cluster_test::run_cluster_test;
+use super::imports::run_import;
+use holdfast_control::reports::{Reports, ask_for_reports};
+use holdfast_api::tasks::{CANCEL_TASK, TASK, TASKS, Task, Wait, Progress};
+use holdfast_types::{Growing, HostId};
+use std::collections::{BTreeMap, BTreeSet};
 use crate::context::Context;
 use crate::delegation::denied;
 use crate::routes::Routes;
 use holdfast_api::ApiError;
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::tasks::{CANCEL_TASK, TASK, TASKS, Task, Wait};
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, NewTask, ObjectType, TaskCommand, TaskId, TaskWork,
 };
 use holdfast_control::dispatch::tasks::{FailureLog, start, uses_api};
 use holdfast_control::rejection::{TypedResult, unexpected_result};
 use holdfast_control::tasks::local_task;
-use holdfast_control::vms::view;
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::delegation::check_cancellation;
 use holdfast_events::ClusterAction;
-use holdfast_types::Growing;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -24,7 +27,7 @@ use tokio::time::timeout;
 /// Maximum time that one request may wait for a task to finish.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
-pub(super) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(&TASKS, |ask| ask.host.tasks(ask.query))
         .on(&TASK, |ask| ask.host.task(ask.path, ask.query))
@@ -38,27 +41,27 @@ fn key(id: u64) -> String {
 
 impl Context {
     /// Builds a task that is assigned to this host's current daemon incarnation.
-    pub(super) fn new_task(&self, map: &ClusterMap, what: String) -> NewTask {
+    pub(crate) fn new_task(&self, map: &ClusterMap, what: String) -> NewTask {
         local_task(self.shared.host, Some(self.caller()), map, what)
     }
 
     /// Returns the API representation of a task that was just created.
-    pub(super) async fn show_new_task(&self, id: TaskId) -> Result<Task, ApiError> {
+    pub(crate) async fn show_new_task(&self, id: TaskId) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
-        map.tasks.get(&id).map(|task| view::task(&map, task, None)).ok_or_else(unexpected_result)
+        map.tasks.get(&id).map(|task| holdfast_control::view::tasks::task(&map, task, None)).ok_or_else(unexpected_result)
     }
 
     /// Returns the task of a VM that was just created. It may have ended already, because an empty disk is created
     /// almost instantly.
-    pub(super) async fn show_creation_task(&self, created: CommandResult) -> Result<Task, ApiError> {
+    pub(crate) async fn show_creation_task(&self, created: CommandResult) -> Result<Task, ApiError> {
         let vm = created.into_vm()?;
         let map = self.newest_map().await;
         let task = map.tasks.values().rfind(|task| task.work == TaskWork::CreateVm(vm));
-        task.map(|task| view::task(&map, task, None)).ok_or_else(unexpected_result)
+        task.map(|task| holdfast_control::view::tasks::task(&map, task, None)).ok_or_else(unexpected_result)
     }
 
     /// Waits until a task has ended, and returns its error.
-    pub(super) async fn end_of_task(&self, id: TaskId) -> Option<String> {
+    pub(crate) async fn end_of_task(&self, id: TaskId) -> Option<String> {
         let has_ended = |map: &Arc<ClusterMap>| {
             map.last_task >= id.0 && map.tasks.get(&id).is_none_or(|task| task.ended.is_some())
         };
@@ -67,13 +70,13 @@ impl Context {
 
     /// Starts each test and import that the map assigns to this daemon, also if its request was never answered.
     pub(crate) async fn run_assigned_tasks(self) {
-        drop(self.services.incarnation.subscribe().wait_for(Option::is_some).await);
+        drop(self.shared.incarnation.subscribe().wait_for(Option::is_some).await);
         let mut maps = self.shared.control.map();
         loop {
             let map = maps.borrow_and_update().clone();
-            for task in map.tasks.values().filter(|task| uses_api(&task.work) && self.services.executes(task))
+            for task in map.tasks.values().filter(|task| uses_api(&task.work) && self.shared.executes(task))
             {
-                let is_plan = self.server.imports.is_plan(&task.work);
+                let is_plan = self.state::<super::imports::Offers>().is_plan(&task.work);
                 let log = if is_plan { FailureLog::Nowhere } else { FailureLog::Event };
                 start(&self.shared, &map, task.id, log, || self.clone().execute(task.clone()));
             }
@@ -88,8 +91,8 @@ impl Context {
     async fn execute(self, task: Growing<holdfast_cluster::Task>) -> Result<String, String> {
         let work = async {
             match &task.work {
-                TaskWork::TestCluster(guest) => self.run_cluster_test(&task, guest.clone()).await,
-                TaskWork::Import { request, .. } => self.run_import(&task, *request).await,
+                TaskWork::TestCluster(guest) => run_cluster_test(&self, &task, guest.clone()).await,
+                TaskWork::Import { request, .. } => run_import(&self, &task, *request).await,
                 _ => Err("the API's server cannot execute this task".into()),
             }
         };
@@ -115,7 +118,7 @@ impl Context {
             Some(_) => None,
             None => self.fetch_vm_reports(&map).await.1.get(&id).copied(),
         };
-        Ok(view::task(&map, task, progress))
+        Ok(holdfast_control::view::tasks::task(&map, task, progress))
     }
 
     /// Lists running and recently finished tasks, sorted by ID.
@@ -123,7 +126,7 @@ impl Context {
         let map = cluster_view::observed_map(&self.shared);
         let (_, progress) = self.fetch_vm_reports(&map).await;
         let task = |task: &Growing<holdfast_cluster::Task>| {
-            view::task(&map, task, progress.get(&task.id.0).copied())
+            holdfast_control::view::tasks::task(&map, task, progress.get(&task.id.0).copied())
         };
         let visible = self.visible(&map);
         let all = map.tasks.values().filter(|task| visible.has_task(task.id.0)).map(task).collect();
@@ -145,5 +148,22 @@ impl Context {
         self.propose(Command::Task(TaskCommand::Cancel { task: TaskId(id), now: unix_seconds() })).await?;
         self.audit(ClusterAction::TaskCancelled { task: id });
         self.wait_for_task(id, Wait::default()).await
+    }
+
+    /// Asks the hosts that run VMs or tasks for their processes, and for the progress of each task.
+    pub(crate) async fn fetch_vm_reports(&self, map: &ClusterMap) -> (Reports, BTreeMap<u64, Progress>) {
+        let with_vms = map.vms.values().filter_map(|vm| vm.run).map(|run| run.host);
+        let with_tasks = map.tasks.values().filter(|task| task.ended.is_none()).map(|task| task.host);
+        self.fetch_reports_of(map, with_vms.chain(with_tasks).collect()).await
+    }
+
+    pub(crate) async fn fetch_reports_of(
+        &self,
+        map: &ClusterMap,
+        hosts: BTreeSet<HostId>,
+    ) -> (Reports, BTreeMap<u64, Progress>) {
+        let reports = ask_for_reports(&self.shared, map, hosts).await.answered;
+        let progress = reports.values().flat_map(|report| report.tasks.iter().copied()).collect();
+        (reports.into_iter().map(|(host, report)| (host, report.vms)).collect(), progress)
     }
 }

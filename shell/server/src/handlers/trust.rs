@@ -25,85 +25,83 @@ use tokio::time::{Instant, sleep};
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&TRUST, |ask| ask.host.trust()).on(&RESET_TRUST, |ask| ask.host.reset_trust(ask.body))
+    routes.on(&TRUST, |ask| trust(ask.host)).on(&RESET_TRUST, |ask| reset_trust(ask.host, ask.body))
 }
 
-impl Context {
-    async fn trust(self) -> Result<TrustStatus, ApiError> {
-        // An old map would show revoked keys as trusted.
-        let map = self.confirmed_map().await.map_err(|error| match error.kind {
-            ErrorKind::Unavailable => error.hint(
-                "see `holdfast status`; a host that was down during a trust reset needs `holdfast trust rejoin`",
-            ),
-            _ => error,
-        })?;
-        Ok(status(&map, self.shared.identity.pin()))
+async fn trust(cx: Context) -> Result<TrustStatus, ApiError> {
+    // An old map would show revoked keys as trusted.
+    let map = cx.confirmed_map().await.map_err(|error| match error.kind {
+        ErrorKind::Unavailable => error.hint(
+            "see `holdfast status`; a host that was down during a trust reset needs `holdfast trust rejoin`",
+        ),
+        _ => error,
+    })?;
+    Ok(status(&map, cx.shared.identity.pin()))
+}
+
+/// Begins a trust reset, which ends all tokens and replaces the cluster's keys. Returns what the operator must review.
+/// Only a local caller may do this, except in a dry run. `from` is the address of a remote caller.
+async fn reset_trust(cx: Context, request: ResetTrust) -> Result<TrustReport, ApiError> {
+    if cx.caller().from.is_some() && !cx.caller().dry_run {
+        let what = "a trust reset ends this token, and the old authority cannot prove who answers";
+        return Err(ApiError::new(ErrorKind::Refused, what)
+            .hint("run `holdfast trust reset` locally on a host that you trust"));
     }
 
-    /// Begins a trust reset, which ends all tokens and replaces the cluster's keys. Returns what the operator must review.
-    /// Only a local caller may do this, except in a dry run. `from` is the address of a remote caller.
-    async fn reset_trust(self, request: ResetTrust) -> Result<TrustReport, ApiError> {
-        if self.caller().from.is_some() && !self.caller().dry_run {
-            let what = "a trust reset ends this token, and the old authority cannot prove who answers";
-            return Err(ApiError::new(ErrorKind::Refused, what)
-                .hint("run `holdfast trust reset` locally on a host that you trust"));
-        }
-
-        let before = self.confirmed_map().await?;
-        let without =
-            request.lock_out.iter().map(|name| self.find_host(name)).collect::<Result<BTreeSet<_>, _>>()?;
-        if let Some(host) =
-            before.hosts.values().find(|host| without.contains(&host.id) && host.state.is_responsive())
-        {
-            return Err(ApiError::new(
-                ErrorKind::Refused,
-                format!("{} answers, so it is not locked out", host.name),
-            )
-            .hint("leave it out; if you do not trust it, run `holdfast host expel` first")
-            .field("lock_out"));
-        }
-
-        let begin = TrustCommand::Begin {
-            now: unix_seconds(),
-
-            // The hash of a discarded secret replaces that of the admin token, so that no token matches.
-            no_token: TokenHash(Secret::generate().hash()),
-            without,
-            voters: self.settled_voters().await?,
-        };
-        self.propose(Command::Access(AccessCommand::Trust(begin))).await?;
-        self.audit(AccessAction::TrustResetStarted);
-
-        // The tokens could add objects until the reset began, so only they come from the earlier map.
-        let map = self.newest_map().await;
-        let tokens = before.api_tokens.values().map(|it| item("api-token", &it.name, Some(it.created)));
-        let joins =
-            before.tokens.values().filter(|it| it.used.is_none()).map(|_| item("join-token", "unused", None));
-        Ok(TrustReport {
-            status: status(&map, self.shared.identity.pin()),
-            review: tokens.chain(joins).chain(added_since(&map, request.since_ms.unwrap_or(0))).collect(),
-            secrets: exposed_secrets(&map),
-            waiting_volumes: waiting_volumes(&map),
-            absent_hosts: map
-                .trusted_hosts()
-                .filter(|host| !map.hosts[host].state.is_responsive())
-                .map(|host| map.host_name(host))
-                .collect(),
-        })
+    let before = cx.confirmed_map().await?;
+    let without =
+        request.lock_out.iter().map(|name| cx.find_host(name)).collect::<Result<BTreeSet<_>, _>>()?;
+    if let Some(host) =
+        before.hosts.values().find(|host| without.contains(&host.id) && host.state.is_responsive())
+    {
+        return Err(ApiError::new(
+            ErrorKind::Refused,
+            format!("{} answers, so it is not locked out", host.name),
+        )
+        .hint("leave it out; if you do not trust it, run `holdfast host expel` first")
+        .field("lock_out"));
     }
 
-    pub(super) async fn settled_voters(&self) -> Result<Vec<HostId>, ApiError> {
-        let deadline = Instant::now() + VOTERS_TIMEOUT;
-        while Instant::now() < deadline {
-            let group = self.shared.control.metrics();
-            if !group.joint {
-                return Ok(group.voters);
-            }
-            sleep(RETRY_DELAY).await;
+    let begin = TrustCommand::Begin {
+        now: unix_seconds(),
+
+        // The hash of a discarded secret replaces that of the admin token, so that no token matches.
+        no_token: TokenHash(Secret::generate().hash()),
+        without,
+        voters: settled_voters(&cx).await?,
+    };
+    cx.propose(Command::Access(AccessCommand::Trust(begin))).await?;
+    cx.audit(AccessAction::TrustResetStarted);
+
+    // The tokens could add objects until the reset began, so only they come from the earlier map.
+    let map = cx.newest_map().await;
+    let tokens = before.api_tokens.values().map(|it| item("api-token", &it.name, Some(it.created)));
+    let joins =
+        before.tokens.values().filter(|it| it.used.is_none()).map(|_| item("join-token", "unused", None));
+    Ok(TrustReport {
+        status: status(&map, cx.shared.identity.pin()),
+        review: tokens.chain(joins).chain(added_since(&map, request.since_ms.unwrap_or(0))).collect(),
+        secrets: exposed_secrets(&map),
+        waiting_volumes: waiting_volumes(&map),
+        absent_hosts: map
+            .trusted_hosts()
+            .filter(|host| !map.hosts[host].state.is_responsive())
+            .map(|host| map.host_name(host))
+            .collect(),
+    })
+}
+
+pub(super) async fn settled_voters(cx: &Context) -> Result<Vec<HostId>, ApiError> {
+    let deadline = Instant::now() + VOTERS_TIMEOUT;
+    while Instant::now() < deadline {
+        let group = cx.shared.control.metrics();
+        if !group.joint {
+            return Ok(group.voters);
         }
-        Err(ApiError::new(ErrorKind::Unavailable, "the voters are being changed")
-            .hint("try again in a moment"))
+        sleep(RETRY_DELAY).await;
     }
+    Err(ApiError::new(ErrorKind::Unavailable, "the voters are being changed")
+        .hint("try again in a moment"))
 }
 
 fn status(map: &ClusterMap, own: CaPin) -> TrustStatus {

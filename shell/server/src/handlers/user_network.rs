@@ -16,56 +16,54 @@ const MAX_NAMES: usize = 20;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&api::USER_NETWORK, |ask| ask.host.user_network())
-        .on(&api::CHANGE_USER_NETWORK, |ask| ask.host.change_user_network(ask.body))
+        .on(&api::USER_NETWORK, |ask| user_network(ask.host))
+        .on(&api::CHANGE_USER_NETWORK, |ask| change_user_network(ask.host, ask.body))
 }
 
-impl Context {
-    async fn user_network(self) -> Result<UserNetwork, ApiError> {
-        Ok(shown(&holdfast_control::view::observed_map(&self.shared)))
+async fn user_network(cx: Context) -> Result<UserNetwork, ApiError> {
+    Ok(shown(&holdfast_control::view::observed_map(&cx.shared)))
+}
+
+async fn change_user_network(cx: Context, request: ChangeUserNetwork) -> Result<UserNetwork, ApiError> {
+    let map = cx.newest_map().await;
+    let mut narrowed = BTreeSet::new();
+    for name in &request.narrow {
+        narrowed.insert(cx.find_vm(&map, name)?.id);
     }
 
-    async fn change_user_network(self, request: ChangeUserNetwork) -> Result<UserNetwork, ApiError> {
-        let map = self.newest_map().await;
-        let mut narrowed = BTreeSet::new();
-        for name in &request.narrow {
-            narrowed.insert(self.find_vm(&map, name)?.id);
-        }
+    let closed = AddressFilter::new(&addresses_of_hosts(&map), "");
+    let listed = &map.user_network.ranges;
+    let change = UserNetworkChange {
+        ranges: request.ranges.map(|all| to_open(&all, listed, &closed, "ranges")).transpose()?,
+        add_ranges: to_open(&request.add_ranges, listed, &closed, "add_ranges")?,
+        remove_ranges: to_close(&request.remove_ranges, listed)?,
+        narrowed,
+        narrows_all: request.narrow_all,
+    };
+    cx.propose(Command::Network(NetworkCommand::ChangeUser(change.into()))).await?;
 
-        let closed = AddressFilter::new(&addresses_of_hosts(&map), "");
-        let listed = &map.user_network.ranges;
-        let change = UserNetworkChange {
-            ranges: request.ranges.map(|all| to_open(&all, listed, &closed, "ranges")).transpose()?,
-            add_ranges: to_open(&request.add_ranges, listed, &closed, "add_ranges")?,
-            remove_ranges: to_close(&request.remove_ranges, listed)?,
-            narrowed,
-            narrows_all: request.narrow_all,
-        };
-        self.propose(Command::Network(NetworkCommand::ChangeUser(change.into()))).await?;
+    let after = shown(&*cx.newest_map().await);
+    audit_user_network(&cx, &shown(&map), &after);
+    Ok(after)
+}
 
-        let after = shown(&*self.newest_map().await);
-        self.audit_user_network(&shown(&map), &after);
-        Ok(after)
+fn audit_user_network(cx: &Context, before: &UserNetwork, after: &UserNetwork) {
+    let changed =
+        |from, to| cx.audit(ClusterAction::NetworkChanged { name: USER_NETWORK.into(), from, to });
+    let ranges = |network: &UserNetwork| match &network.ranges[..] {
+        [] => "no private range".to_owned(),
+        some => name_some(some, MAX_NAMES),
+    };
+    if before.ranges != after.ranges {
+        changed(ranges(before), ranges(after));
     }
 
-    fn audit_user_network(&self, before: &UserNetwork, after: &UserNetwork) {
-        let changed =
-            |from, to| self.audit(ClusterAction::NetworkChanged { name: USER_NETWORK.into(), from, to });
-        let ranges = |network: &UserNetwork| match &network.ranges[..] {
-            [] => "no private range".to_owned(),
-            some => name_some(some, MAX_NAMES),
-        };
-        if before.ranges != after.ranges {
-            changed(ranges(before), ranges(after));
-        }
-
-        let narrowed: Vec<_> = before.wide_vms.iter().filter(|vm| !after.wide_vms.contains(vm)).collect();
-        if !narrowed.is_empty() {
-            changed(
-                "the wide reach".into(),
-                format!("the narrow reach for {}", name_some(narrowed, MAX_NAMES)),
-            );
-        }
+    let narrowed: Vec<_> = before.wide_vms.iter().filter(|vm| !after.wide_vms.contains(vm)).collect();
+    if !narrowed.is_empty() {
+        changed(
+            "the wide reach".into(),
+            format!("the narrow reach for {}", name_some(narrowed, MAX_NAMES)),
+        );
     }
 }
 

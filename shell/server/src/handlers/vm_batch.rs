@@ -3,7 +3,10 @@
 //! Each VM's step runs the handler of the single request, with the same checks of the caller's rights. A batch goes on
 //! when its client disconnects. It is not replicated, so it ends with this daemon.
 
-use super::vms::select;
+use super::vms::{select, migrate};
+use super::snapshots::create_snapshot;
+use super::backups::create_backup;
+use super::vm_devices::change;
 use crate::context::Context;
 use crate::routes::Routes;
 use crate::scope::check_role;
@@ -31,9 +34,9 @@ const BACKUPS_AT_ONCE: usize = 2;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&START_VM_BATCH, |ask| ask.host.start_batch(ask.body))
-        .on(&VM_BATCH, |ask| async move { Ok(ask.host.own_batch()) })
-        .on(&END_VM_BATCH, |ask| async move { Ok(ask.host.end_batch()) })
+        .on(&START_VM_BATCH, |ask| start_batch(ask.host, ask.body))
+        .on(&VM_BATCH, |ask| async move { Ok(own_batch(&ask.host)) })
+        .on(&END_VM_BATCH, |ask| async move { Ok(end_batch(&ask.host)) })
 }
 
 /// The batches of this host, by their owners.
@@ -116,125 +119,124 @@ impl Batch {
     }
 }
 
-impl Context {
-    /// Returns the key of the caller's batch. A token and the sessions of its login links share an account, but not a name.
-    fn batch_owner(&self) -> String {
-        format!("{} {}", self.caller().account(), self.caller().who)
-    }
+/// Returns the key of the caller's batch. A token and the sessions of its login links share an account, but not a name.
+fn batch_owner(cx: &Context) -> String {
+    format!("{} {}", cx.caller().account(), cx.caller().who)
+}
 
-    fn own_batch(&self) -> OwnVmBatch {
-        let batch =
-            self.server.batches.0.lock().get(&self.batch_owner()).map(|it| it.lock().progress.clone());
-        self.without_locations(OwnVmBatch { batch })
-    }
+fn own_batch(cx: &Context) -> OwnVmBatch {
+    let batch =
+        cx.state::<Batches>().0.lock().get(&batch_owner(cx)).map(|it| it.lock().progress.clone());
+    cx.without_locations(OwnVmBatch { batch })
+}
 
-    fn end_batch(&self) -> OwnVmBatch {
-        let owner = self.batch_owner();
-        let mut all = self.server.batches.0.lock();
-        match all.get(&owner).cloned() {
-            Some(batch) if !batch.lock().progress.has_ended() => batch.lock().cancel(),
-            _ => drop(all.remove(&owner)),
+fn end_batch(cx: &Context) -> OwnVmBatch {
+    let owner = batch_owner(cx);
+    let batches = cx.state::<Batches>();
+let mut all = batches.0.lock();
+    match all.get(&owner).cloned() {
+        Some(batch) if !batch.lock().progress.has_ended() => batch.lock().cancel(),
+        _ => drop(all.remove(&owner)),
+    }
+    drop(all);
+
+    own_batch(cx)
+}
+
+async fn start_batch(cx: Context, StartVmBatch { names, work }: StartVmBatch) -> Result<OwnVmBatch, ApiError> {
+    if matches!(work, VmWork::Tag { .. }) {
+        check_role(cx.caller().clone(), Role::Admin, Scope::Cluster)?;
+    }
+    cx.confirm_caller().await?;
+
+    let map = cx.newest_map().await;
+    let mut selected = select(cx.visible_vms(&map), &names, &[])?;
+    selected.iter().try_for_each(|vm| cx.require_vm(vm))?;
+    selected.sort_by(|a, b| a.name.cmp(&b.name));
+
+    let queue = selected
+        .iter()
+        .map(|vm| Queued { id: vm.id, name: vm.name.clone(), host: vm.run.map(|run| run.host) })
+        .collect();
+    let batch = Arc::new(Mutex::new(Batch::new(queue, work.clone())));
+    cx.state::<Batches>().add(batch_owner(&cx), batch.clone())?;
+
+    let workers = if matches!(work, VmWork::Backup { .. }) { BACKUPS_AT_ONCE } else { 1 };
+    for _ in 0..workers {
+        tokio::spawn(work_through(cx.clone(), batch.clone(), work.clone()));
+    }
+    Ok(own_batch(&cx))
+}
+
+async fn work_through(cx: Context, batch: Arc<Mutex<Batch>>, work: VmWork) {
+    loop {
+        let Some(vm) = batch.lock().begin_next() else { return };
+        let outcome = Box::pin(work_on(cx.follow_up(), &vm, work.clone())).await;
+        if let Err(error) = &outcome {
+            tracing::warn!(vm = vm.name, error = error.message, "a step of a batch has failed");
         }
-        drop(all);
-
-        self.own_batch()
+        batch.lock().record(vm.name, outcome);
     }
+}
 
-    async fn start_batch(self, StartVmBatch { names, work }: StartVmBatch) -> Result<OwnVmBatch, ApiError> {
-        if matches!(work, VmWork::Tag { .. }) {
-            check_role(self.caller().clone(), Role::Admin, Scope::Cluster)?;
-        }
-        self.confirm_caller().await?;
+/// Does the work for one VM, and returns its warnings. The VM may have been renamed or moved while it waited.
+async fn work_on(cx: Context, queued: &Queued, work: VmWork) -> Result<Vec<String>, ApiError> {
+    cx.confirm_caller().await?;
+    let map = cx.newest_map().await;
+    let vm = map.vms.get(&queued.id).ok_or_else(|| ApiError::not_found(ObjectType::Vm, &queued.name))?;
+    cx.require_vm(vm)?;
+    cx.set_target(Target::of_vm(&map, vm.id));
 
-        let map = self.newest_map().await;
-        let mut selected = select(self.visible_vms(&map), &names, &[])?;
-        selected.iter().try_for_each(|vm| self.require_vm(vm))?;
-        selected.sort_by(|a, b| a.name.cmp(&b.name));
-
-        let queue = selected
-            .iter()
-            .map(|vm| Queued { id: vm.id, name: vm.name.clone(), host: vm.run.map(|run| run.host) })
-            .collect();
-        let batch = Arc::new(Mutex::new(Batch::new(queue, work.clone())));
-        self.server.batches.add(self.batch_owner(), batch.clone())?;
-
-        let workers = if matches!(work, VmWork::Backup { .. }) { BACKUPS_AT_ONCE } else { 1 };
-        for _ in 0..workers {
-            tokio::spawn(self.clone().work_through(batch.clone(), work.clone()));
-        }
-        Ok(self.own_batch())
-    }
-
-    async fn work_through(self, batch: Arc<Mutex<Batch>>, work: VmWork) {
-        loop {
-            let Some(vm) = batch.lock().begin_next() else { return };
-            let outcome = Box::pin(self.follow_up().work_on(&vm, work.clone())).await;
-            if let Err(error) = &outcome {
-                tracing::warn!(vm = vm.name, error = error.message, "a step of a batch has failed");
-            }
-            batch.lock().record(vm.name, outcome);
-        }
-    }
-
-    /// Does the work for one VM, and returns its warnings. The VM may have been renamed or moved while it waited.
-    async fn work_on(self, queued: &Queued, work: VmWork) -> Result<Vec<String>, ApiError> {
-        self.confirm_caller().await?;
-        let map = self.newest_map().await;
-        let vm = map.vms.get(&queued.id).ok_or_else(|| ApiError::not_found(ObjectType::Vm, &queued.name))?;
-        self.require_vm(vm)?;
-        self.set_target(Target::of_vm(&map, vm.id));
-
-        match work {
-            VmWork::Migrate(request) => {
-                let host = vm.run.map(|run| run.host);
-                let has_arrived = match &request.host {
-                    Some(destination) => host == Some(self.find_host(destination)?),
-                    None => host.zip(queued.host).is_some_and(|(now, before)| now != before),
-                };
-                if !has_arrived {
-                    let task = self.migrate(&vm.name, request).await?;
-                    let warnings = self.failures_of(&task.follower_tasks).await?;
-                    return self.success_of(task).await.map(|()| warnings);
-                }
-            }
-            VmWork::Snapshot(request) => {
-                self.create_snapshot(SubjectType::Vm, vm.name.clone(), request).await?;
-            }
-            VmWork::Backup { target } => {
-                let request = CreateBackup { name: format!("vm:{ID_PREFIX}{}", vm.id.0) };
-                let task = self.clone().create_backup(target, request).await?;
-                self.success_of(task).await?;
-            }
-            VmWork::Tag { add, mut remove } => {
-                // A single request refuses to remove a tag that its VM lacks.
-                remove.retain(|tag| vm.labels.tags.contains(tag));
-                let request = ChangeVm { add_tags: add, remove_tags: remove, ..ChangeVm::default() };
-
-                // Nobody is there to confirm a loss.
-                let losses = self.dry_run_on(map.clone()).change(&vm.name, request.clone()).await?.losses;
-                if !losses.is_empty() {
-                    let hint = "change the tags of this virtual machine by itself, and confirm the loss";
-                    return Err(ApiError::new(ErrorKind::Refused, losses.join(" ")).hint(hint));
-                }
-                return Ok(self.change(&vm.name, request).await?.warnings);
+    match work {
+        VmWork::Migrate(request) => {
+            let host = vm.run.map(|run| run.host);
+            let has_arrived = match &request.host {
+                Some(destination) => host == Some(cx.find_host(destination)?),
+                None => host.zip(queued.host).is_some_and(|(now, before)| now != before),
+            };
+            if !has_arrived {
+                let task = migrate(&cx, &vm.name, request).await?;
+                let warnings = failures_of(&cx, &task.follower_tasks).await?;
+                return success_of(&cx, task).await.map(|()| warnings);
             }
         }
-        Ok(Vec::new())
-    }
-
-    /// Waits for the end of these tasks. Returns a sentence for each one that has failed.
-    async fn failures_of(&self, tasks: &[u64]) -> Result<Vec<String>, ApiError> {
-        let mut failures = Vec::new();
-        for id in tasks.iter().copied().map(TaskId) {
-            let what = self.show_new_task(id).await?.description;
-            failures.extend(self.end_of_task(id).await.map(|why| format!("Could not {what}: {why}.")));
+        VmWork::Snapshot(request) => {
+            create_snapshot(cx, SubjectType::Vm, vm.name.clone(), request).await?;
         }
-        Ok(failures)
-    }
+        VmWork::Backup { target } => {
+            let request = CreateBackup { name: format!("vm:{ID_PREFIX}{}", vm.id.0) };
+            let task = create_backup(cx.clone(), target, request).await?;
+            success_of(&cx, task).await?;
+        }
+        VmWork::Tag { add, mut remove } => {
+            // A single request refuses to remove a tag that its VM lacks.
+            remove.retain(|tag| vm.labels.tags.contains(tag));
+            let request = ChangeVm { add_tags: add, remove_tags: remove, ..ChangeVm::default() };
 
-    /// Waits for the end of a task, and fails with its error.
-    async fn success_of(&self, task: Task) -> Result<(), ApiError> {
-        let error = self.end_of_task(TaskId(task.id)).await;
-        error.map_or(Ok(()), |why| Err(ApiError::new(ErrorKind::Refused, why)))
+            // Nobody is there to confirm a loss.
+            let losses = change(&cx.dry_run_on(map.clone()), &vm.name, request.clone()).await?.losses;
+            if !losses.is_empty() {
+                let hint = "change the tags of this virtual machine by itself, and confirm the loss";
+                return Err(ApiError::new(ErrorKind::Refused, losses.join(" ")).hint(hint));
+            }
+            return Ok(change(&cx, &vm.name, request).await?.warnings);
+        }
     }
+    Ok(Vec::new())
+}
+
+/// Waits for the end of these tasks. Returns a sentence for each one that has failed.
+async fn failures_of(cx: &Context, tasks: &[u64]) -> Result<Vec<String>, ApiError> {
+    let mut failures = Vec::new();
+    for id in tasks.iter().copied().map(TaskId) {
+        let what = cx.show_new_task(id).await?.description;
+        failures.extend(cx.end_of_task(id).await.map(|why| format!("Could not {what}: {why}.")));
+    }
+    Ok(failures)
+}
+
+/// Waits for the end of a task, and fails with its error.
+async fn success_of(cx: &Context, task: Task) -> Result<(), ApiError> {
+    let error = cx.end_of_task(TaskId(task.id)).await;
+    error.map_or(Ok(()), |why| Err(ApiError::new(ErrorKind::Refused, why)))
 }

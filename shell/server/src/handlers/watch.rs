@@ -3,6 +3,10 @@
 //! A single task builds a snapshot for all subscribers, at most once per second. The task runs only while
 //! there are subscribers.
 
+use holdfast_control::observe::alarms;
+use holdfast_control::observe::health::{self, Findings};
+use holdfast_control::vms::view as vm_view;
+use holdfast_control::reports::Reports;
 use crate::context::Context;
 use crate::routes::Routes;
 use futures::stream::{self, StreamExt};
@@ -12,8 +16,6 @@ use holdfast_api::cluster::{Cluster, Code, Problem};
 use holdfast_api::tasks::Progress;
 use holdfast_api::watch::{Object, Objects, WATCH, WatchEvent, WatchEventStream};
 use holdfast_cluster::{ClusterMap, ObjectType, Reach, Task, UnixSeconds};
-use holdfast_control::observe::{alarms, health};
-use holdfast_control::vms::view::{self as vm_view, Reports};
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::HostIndex;
 use holdfast_health::SegmentHealth;
@@ -35,7 +37,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const RECENT_SECONDS: u64 = 86_400;
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.stream(&WATCH, |ask| ask.host.watch())
+    routes.stream(&WATCH, |ask| watch(ask.host))
 }
 
 /// All watched objects, and the map that they were built from.
@@ -87,7 +89,7 @@ impl WatchedState<'_> {
         let hosts = HostIndex::with_waiting_placed(map);
         let has_majority = summary.control_quorum;
         let vm = |vm| vm_view::vm(map, &hosts, vm, reports, clock, has_majority);
-        let task = |task: &Task| vm_view::task(map, task, progress.get(&task.id.0).copied());
+        let task = |task: &Task| holdfast_control::view::tasks::task(map, task, progress.get(&task.id.0).copied());
         let alarms = map.alarms.iter().flat_map(|book| {
             let causes = holdfast_alarm::Causes::new(book);
             recent_alarms(book, clock)
@@ -107,58 +109,56 @@ impl WatchedState<'_> {
     }
 }
 
-impl Context {
-    async fn build_snapshot(&self) -> Snapshot {
-        let shared = &self.shared;
-        let alone = Some(view::Connectivity::now(shared)).filter(view::Connectivity::lost_majority);
-        let map = view::observed_map(shared);
-        let segments = &SegmentHealth::new(&map);
-        let leader = shared.control.leader();
-        let problems =
-            health::problems(shared, &self.services.findings, &map, segments, alone.as_ref(), Vec::new());
-        let mut summary =
-            view::cluster_summary(&map, segments, leader, alone.as_ref(), shared.host, problems);
-        health::add_rebuild(&self.services.findings, segments, &mut summary);
-        let (reports, progress) = self.fetch_vm_reports(&map).await;
-        let reports = &reports;
-        let clock = unix_seconds();
-        let voters = self.shared.control.metrics().voters;
-        let broken = shared.peers.heartbeats().broken_paths();
-        summary.domains = view::domains::promise(&map, &segments.exposure, &voters, &broken, alone.is_none());
-        let state = WatchedState { map: &map, segments, summary, leader, voters, reports, progress, clock };
-        (Arc::new(state.objects()), map)
-    }
+async fn build_snapshot(cx: &Context) -> Snapshot {
+    let shared = &cx.shared;
+    let alone = Some(view::Connectivity::now(shared)).filter(view::Connectivity::lost_majority);
+    let map = view::observed_map(shared);
+    let segments = &SegmentHealth::new(&map);
+    let leader = shared.control.leader();
+    let problems =
+        health::problems(shared, &cx.state::<Findings>(), &map, segments, alone.as_ref(), Vec::new());
+    let mut summary =
+        view::cluster_summary(&map, segments, leader, alone.as_ref(), shared.host, problems);
+    health::add_rebuild(&cx.state::<Findings>(), segments, &mut summary);
+    let (reports, progress) = cx.fetch_vm_reports(&map).await;
+    let reports = &reports;
+    let clock = unix_seconds();
+    let voters = cx.shared.control.metrics().voters;
+    let broken = shared.peers.heartbeats().broken_paths();
+    summary.domains = view::domains::promise(&map, &segments.exposure, &voters, &broken, alone.is_none());
+    let state = WatchedState { map: &map, segments, summary, leader, voters, reports, progress, clock };
+    (Arc::new(state.objects()), map)
+}
 
-    /// Publishes changed snapshots for as long as there are subscribers.
-    async fn publish_snapshots(self) {
-        while self.server.watched.continue_polling() {
-            let seen = self.build_snapshot().await;
-            self.server.watched.snapshot.send_if_modified(|known| {
-                let is_news = known.as_ref().is_none_or(|known| known.0 != seen.0);
-                if is_news {
-                    *known = Some(seen);
-                }
-                is_news
-            });
-            sleep(SNAPSHOT_INTERVAL).await;
-        }
+/// Publishes changed snapshots for as long as there are subscribers.
+async fn publish_snapshots(cx: Context) {
+    while cx.state::<WatchState>().continue_polling() {
+        let seen = build_snapshot(&cx).await;
+        cx.state::<WatchState>().snapshot.send_if_modified(|known| {
+            let is_news = known.as_ref().is_none_or(|known| known.0 != seen.0);
+            if is_news {
+                *known = Some(seen);
+            }
+            is_news
+        });
+        sleep(SNAPSHOT_INTERVAL).await;
     }
+}
 
-    /// Streams a full snapshot and then every change, until the stream is dropped.
-    async fn watch(self) -> Result<WatchEventStream, ApiError> {
-        let watched = &self.server.watched;
-        let mut is_looked = watched.is_polling.lock();
-        let mut seen = watched.snapshot.subscribe();
-        // Mark the existing snapshot as unseen, so that the new subscriber receives it without waiting
-        // for a change.
-        seen.mark_changed();
-        if !std::mem::replace(&mut *is_looked, true) {
-            tokio::spawn(self.clone().publish_snapshots());
-        }
-        drop(is_looked);
-        let reader = Reader { host: self.clone(), snapshots: seen, last_sent: Arc::default() };
-        Ok(stream::unfold(reader, Reader::next).flatten().boxed())
+/// Streams a full snapshot and then every change, until the stream is dropped.
+async fn watch(cx: Context) -> Result<WatchEventStream, ApiError> {
+    let watched = &cx.state::<WatchState>();
+    let mut is_looked = watched.is_polling.lock();
+    let mut seen = watched.snapshot.subscribe();
+    // Mark the existing snapshot as unseen, so that the new subscriber receives it without waiting
+    // for a change.
+    seen.mark_changed();
+    if !std::mem::replace(&mut *is_looked, true) {
+        tokio::spawn(publish_snapshots(cx.clone()));
     }
+    drop(is_looked);
+    let reader = Reader { host: cx.clone(), snapshots: seen, last_sent: Arc::default() };
+    Ok(stream::unfold(reader, Reader::next).flatten().boxed())
 }
 
 /// Returns the alarms that are active or ended recently.

@@ -1,7 +1,7 @@
 //! Tests that need no host. shell/daemon tests the whole API of a running one.
 
+use crate::operation::Operation;
 use super::*;
-use crate::openapi::Operation;
 use crate::routes::RawRequest;
 use holdfast_api::Client;
 use holdfast_api::console::Console;

@@ -3,11 +3,11 @@
 //! To add a kind of setting, give it a field, fill that in [`Settings::of`], and add a step to [`Settings::plan`]. A step
 //! never changes what the new cluster has already.
 
+use crate::view::alarm_targets::shown_target;
 use super::people::DescribedPeople;
 use super::plan::Planner;
 use super::rules::Placement;
 use super::some_names;
-use crate::observe::alarms::shown_target;
 use crate::system::curl::without_secrets;
 use crate::vms::network_definitions::{create_command, definition};
 use holdfast_alarm::DeliveryMethod;

@@ -16,18 +16,17 @@ use super::report::{Condition, GetCondition};
 use crate::observe::health::{self, Findings};
 use crate::rpc::host_requests;
 use crate::rpc::peers::{Answers, REPORT_TIMEOUT};
-use crate::system::curl::only_server;
 use crate::{Shared, unix_ms, unix_seconds, view};
 use futures::future::join_all;
 use holdfast_alarm::{
     Alarm, AlarmChange, AlarmRegistry, Causes, Debouncer, Delivery, DeliveryMethod, Message, MessageKind,
     NotificationTarget, Outbox, PartitionAlarms, Problem, due_messages,
 };
-use holdfast_api::alarms::{Acknowledged, AlarmTarget};
+use holdfast_api::alarms::Acknowledged;
 use holdfast_cluster::{ClusterMap, Command, HostFault};
 use holdfast_data::boot_time;
 use holdfast_events::AlarmEvent;
-use holdfast_health::{HostFacts, SpaceHistory};
+use holdfast_health::HostFacts;
 use holdfast_types::{HostId, UnixSeconds};
 use parking_lot::{Mutex, MutexGuard};
 use send::SEND_TIMEOUT;
@@ -54,44 +53,17 @@ host_requests! {
     TargetTested { name: String, delivery: Delivery } -> ();
 }
 
-/// Returns a notification target without its secrets.
-pub fn shown_target(target: &NotificationTarget) -> AlarmTarget {
-    let (kind, to) = match &target.kind {
-        DeliveryMethod::Mail { to, .. } => ("mail", to.join(", ")),
-        DeliveryMethod::Webhook { url, .. } => ("webhook", only_server(url)),
-        DeliveryMethod::Chat { url } => ("chat", only_server(url)),
-        DeliveryMethod::Alertmanager { url } => ("alertmanager", only_server(url)),
-    };
-    let recipients = if let DeliveryMethod::Mail { to, .. } = &target.kind { to.clone() } else { Vec::new() };
-    AlarmTarget {
-        name: target.name.clone(),
-        id: None,
-        revision: String::new(),
-        kind: kind.into(),
-        to,
-        recipients,
-        min_severity: target.min_severity,
-        test: None,
-    }
-}
-
 /// Alarm state of this host that is not in the cluster map.
 #[derive(Default)]
 pub struct LocalAlarmState {
     /// The clock offset and certificate expiry of each host. Only the leader polls the hosts for them.
     hosts: Mutex<Vec<HostFacts>>,
-    /// History of the free space on each disk.
-    space_history: Mutex<SpaceHistory>,
     outbox: Mutex<Outbox>,
 }
 
 impl LocalAlarmState {
     pub(crate) fn hosts(&self) -> Vec<HostFacts> {
         self.hosts.lock().clone()
-    }
-
-    pub(crate) fn space_history(&self) -> SpaceHistory {
-        self.space_history.lock().clone()
     }
 
     pub(crate) fn delivery_errors(&self) -> BTreeMap<String, String> {
@@ -197,7 +169,7 @@ impl Notifier {
         }
         self.has_failed = false;
 
-        findings.alarms.space_history.lock().sample(now, &map);
+        findings.forecasts.sample(now, &map);
         if !shared.control.is_leader() {
             self.debouncer = Debouncer::default();
             return;

@@ -1,5 +1,8 @@
 //! The checks with a temporary VM: its start, its migration through all hosts, and a rollback.
 
+use crate::handlers::vms::{show_vm, migrate, act, wait_for_exit};
+use crate::handlers::vm_creation::create_vm;
+use crate::handlers::snapshots::{create_snapshot, begin_rollback};
 use super::hardware::copies_in;
 use super::{Finding, POLL_INTERVAL, Test, in_time};
 use holdfast_api::cluster_test::Verdict::{Failed, Skipped};
@@ -94,7 +97,7 @@ impl Test {
     async fn wait_until_running(&self) -> Result<HostId, Finding> {
         loop {
             let name = self.vm().await?.name.clone();
-            let vm = self.host.show_vm(&self.host.shared.map(), &name).await?;
+            let vm = show_vm(&self.host, &self.host.shared.map(), &name).await?;
             match (vm.state, vm.host, &vm.ended) {
                 (.., Some(ended)) => {
                     return Err(Finding::failed(format!(
@@ -137,7 +140,7 @@ impl Test {
             interfaces: Some(Vec::new()),
             ..CreateVm::default()
         };
-        self.finish(self.host.clone().create_vm(request, Some(self.task)).await?).await?;
+        self.finish(create_vm(self.host.clone(), request, Some(self.task)).await?).await?;
 
         // The guest counts as booting once it has read `BOOT_BYTES` from its first disk.
         let deadline = Instant::now() + BOOT_TIMEOUT;
@@ -162,9 +165,8 @@ impl Test {
         let began = Instant::now();
         let request = MigrateVm { host: Some(to.to_string()) };
         // The request's own hint is about the options of `vm migrate`.
-        let task = self
-            .host
-            .migrate(&self.vm().await?.name, request)
+        let task = migrate(&self
+            .host, &self.vm().await?.name, request)
             .await
             .map_err(|error| Finding::failed(error.message))?;
         self.finish(task).await?;
@@ -181,14 +183,14 @@ impl Test {
         let own = vm.spec.disks.iter().find(|disk| disk.slot == 1 && !disk.outlives_vm);
         let disk = own.ok_or_else(|| Finding::failed("somebody removed the VM's second disk"))?.volume;
         let snapshot = CreateSnapshot { name: Some(SNAPSHOT.into()), description: None };
-        host.clone().create_snapshot(SubjectType::Vm, vm.name.clone(), snapshot).await?;
-        host.act(vm.name.clone(), VmAction::Stop).await?;
-        host.wait_for_exit(vm.id, "stopped by the test").await?;
+        create_snapshot(host.clone(), SubjectType::Vm, vm.name.clone(), snapshot).await?;
+        act(&host, vm.name.clone(), VmAction::Stop).await?;
+        wait_for_exit(&host, vm.id, "stopped by the test").await?;
         write_test_data(&host.shared, &[disk]).await?;
         let was_written = has_test_data(&host.shared, disk).await?;
         // The sessions of the test itself may not have ended yet, and no other client needs these disks.
         let request = Rollback { force: true, ..Rollback::default() };
-        self.finish(host.begin_rollback(Subject::Vm(vm.id), SNAPSHOT, request).await?).await?;
+        self.finish(begin_rollback(&host, Subject::Vm(vm.id), SNAPSHOT, request).await?).await?;
         match was_written && !has_test_data(&host.shared, disk).await? {
             true => Ok(Finding::ok("the disk returned to its snapshot")),
             false => Err(Finding::new(

@@ -5,6 +5,8 @@ mod encryption;
 mod guest;
 mod hardware;
 
+use super::alarms::test_alarm_target;
+use super::cluster::status;
 use super::vm_refusals::{explain, fits_a_host};
 use crate::context::Context;
 use crate::routes::Routes;
@@ -36,68 +38,66 @@ const SAFE_HOSTS: usize = 3;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&TEST_CLUSTER, |ask| ask.host.test_cluster(ask.body))
-        .on(&CLUSTER_TEST, |ask| ask.host.last_cluster_test())
+        .on(&TEST_CLUSTER, |ask| test_cluster(ask.host, ask.body))
+        .on(&CLUSTER_TEST, |ask| last_cluster_test(ask.host))
 }
 
-impl Context {
-    async fn test_cluster(self, request: TestCluster) -> Result<Task, ApiError> {
-        let map = self.confirmed_map().await?;
-        size_by_image(&map, &request.image, None).map_err(|why| explain(&map, why))?;
-        request.memory.iter().try_for_each(|memory| fits_a_host(&map, *memory))?;
-        let TestCluster { image, memory, uefi } = request;
-        let work = TaskWork::TestCluster(TestGuest { image, memory, uefi });
-        let task = self.new_task(&map, "test the cluster".into()).into();
-        let begin = TaskCommand::Begin { task, work, now: unix_seconds() };
-        let task = self.propose(Command::Task(begin)).await?.into_task()?;
-        self.audit(ClusterAction::TestStarted { task: task.0 });
-        self.show_new_task(task).await
+async fn test_cluster(cx: Context, request: TestCluster) -> Result<Task, ApiError> {
+    let map = cx.confirmed_map().await?;
+    size_by_image(&map, &request.image, None).map_err(|why| explain(&map, why))?;
+    request.memory.iter().try_for_each(|memory| fits_a_host(&map, *memory))?;
+    let TestCluster { image, memory, uefi } = request;
+    let work = TaskWork::TestCluster(TestGuest { image, memory, uefi });
+    let task = cx.new_task(&map, "test the cluster".into()).into();
+    let begin = TaskCommand::Begin { task, work, now: unix_seconds() };
+    let task = cx.propose(Command::Task(begin)).await?.into_task()?;
+    cx.audit(ClusterAction::TestStarted { task: task.0 });
+    cx.show_new_task(task).await
+}
+
+/// Does the work of a test's task, and returns its report.
+pub(super) async fn run_cluster_test(
+    cx: &Context,
+    task: &holdfast_cluster::Task,
+    guest: TestGuest,
+) -> Result<String, String> {
+    let who = task.actor.clone().ok_or("nobody has asked for this test")?;
+    let host = cx.with_caller(Caller {
+        who,
+        rights: holdfast_cluster::Role::Admin.into(),
+        ..Caller::default()
+    });
+    let test = Test { host, task: task.id, guest, rows: Vec::new(), reported: Vec::new() };
+
+    tokio::select! {
+        name = vm_without_memory(cx) => Err(format!("it has made room for virtual machine {name}")),
+        report = Box::pin(test.run()) => Ok(report),
     }
+}
 
-    /// Does the work of a test's task, and returns its report.
-    pub(super) async fn run_cluster_test(
-        &self,
-        task: &holdfast_cluster::Task,
-        guest: TestGuest,
-    ) -> Result<String, String> {
-        let who = task.actor.clone().ok_or("nobody has asked for this test")?;
-        let host = self.with_caller(Caller {
-            who,
-            rights: holdfast_cluster::Role::Admin.into(),
-            ..Caller::default()
-        });
-        let test = Test { host, task: task.id, guest, rows: Vec::new(), reported: Vec::new() };
+async fn last_cluster_test(cx: Context) -> Result<TestReport, ApiError> {
+    let map = cx.shared.map();
+    let task = map.tasks.values().rfind(|task| task.work.test_guest().is_some());
+    Ok(task.and_then(|task| serde_json::from_str(task.result.as_ref()?).ok()).unwrap_or_default())
+}
 
-        tokio::select! {
-            name = self.vm_without_memory() => Err(format!("it has made room for virtual machine {name}")),
-            report = Box::pin(test.run()) => Ok(report),
-        }
-    }
-
-    async fn last_cluster_test(self) -> Result<TestReport, ApiError> {
-        let map = self.shared.map();
-        let task = map.tasks.values().rfind(|task| task.work.test_guest().is_some());
-        Ok(task.and_then(|task| serde_json::from_str(task.result.as_ref()?).ok()).unwrap_or_default())
-    }
-
-    /// Waits until a VM cannot be placed on any host, and returns its name. Ignores VMs that were already waiting at the
-    /// call.
-    async fn vm_without_memory(&self) -> String {
-        let waiting = || {
-            let map = self.shared.map();
-            let hosts = std::cell::LazyCell::new(|| HostIndex::with_waiting_placed(&map));
-            let vms = map.vms.values().filter(|vm| vm.wanted == DesiredState::Running && !vm.is_temporary);
-            let vms = vms.filter(|vm| vm.run.is_none_or(|run| !map.is_responsive(run.host)));
-            let vms =
-                vms.filter(|vm| hosts.place(vm, unix_seconds()).is_err_and(|why| why.is_lack_of_memory()));
-            BTreeSet::from_iter(vms.map(|vm| vm.name.clone()))
-        };
-        let at_first = waiting();
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            if let Some(name) = waiting().difference(&at_first).next() {
-                return name.clone();
-            }
+/// Waits until a VM cannot be placed on any host, and returns its name. Ignores VMs that were already waiting at the
+/// call.
+async fn vm_without_memory(cx: &Context) -> String {
+    let waiting = || {
+        let map = cx.shared.map();
+        let hosts = std::cell::LazyCell::new(|| HostIndex::with_waiting_placed(&map));
+        let vms = map.vms.values().filter(|vm| vm.wanted == DesiredState::Running && !vm.is_temporary);
+        let vms = vms.filter(|vm| vm.run.is_none_or(|run| !map.is_responsive(run.host)));
+        let vms =
+            vms.filter(|vm| hosts.place(vm, unix_seconds()).is_err_and(|why| why.is_lack_of_memory()));
+        BTreeSet::from_iter(vms.map(|vm| vm.name.clone()))
+    };
+    let at_first = waiting();
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Some(name) = waiting().difference(&at_first).next() {
+            return name.clone();
         }
     }
 }
@@ -205,7 +205,7 @@ impl Test {
             );
         }
         for target in targets {
-            let sent = self.host.clone().test_alarm_target(target.clone()).await;
+            let sent = test_alarm_target(self.host.clone(), target.clone()).await;
             let host = map.host_name(self.host.shared.host);
             self.add(
                 "notification",
@@ -218,7 +218,7 @@ impl Test {
     /// Adds the cluster's problems that have no row yet.
     async fn check_health(&mut self) {
         let hosts = self.begin("checking the health").await.members().count();
-        let Cluster { mut problems, domains, .. } = match self.host.clone().status().await {
+        let Cluster { mut problems, domains, .. } = match status(self.host.clone()).await {
             Ok(status) => status.whole,
             Err(error) => return self.add("health", "cluster", error.into()),
         };

@@ -4,6 +4,8 @@ mod guest;
 mod run;
 mod trial;
 
+use holdfast_control::imports::{GetImportReport, LiveReport, Source, digest, source_keys, Reports};
+use holdfast_control::images::uploads::Uploads;
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::imports::{
@@ -14,7 +16,6 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, ObjectType, TaskCommand, TaskId, TaskWork};
 use holdfast_control::callers::Caller;
 use holdfast_control::images::sources::OFFER_GRACE;
-use holdfast_control::imports::{GetImportReport, LiveReport, Source, digest, source_keys};
 use holdfast_control::rejection::TypedResult;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_uuid;
@@ -26,9 +27,9 @@ use std::collections::BTreeMap;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&IMPORT_VMS, |ask| ask.host.import_vms(ask.body, false))
-        .on(&PLAN_IMPORT, |ask| ask.host.import_vms(ask.body, true))
-        .on(&IMPORT_REPORT, |ask| ask.host.import_report(TaskId(ask.path)))
+        .on(&IMPORT_VMS, |ask| import_vms(ask.host, ask.body, false))
+        .on(&PLAN_IMPORT, |ask| import_vms(ask.host, ask.body, true))
+        .on(&IMPORT_REPORT, |ask| import_report(ask.host, TaskId(ask.path)))
         .on(&SCAN_SOURCE, |ask| async move { source_keys(ask.host.caller(), &ask.body.source).await })
 }
 
@@ -60,91 +61,89 @@ impl Offers {
     }
 }
 
-impl Context {
-    /// Starts the task that imports VMs, or that only plans the import if `is_plan`. If this host already runs the same
-    /// request, returns that task.
-    async fn import_vms(self, request: ImportVms, is_plan: bool) -> Result<Task, ApiError> {
-        let map = self.confirmed_map().await?;
+/// Starts the task that imports VMs, or that only plans the import if `is_plan`. If this host already runs the same
+/// request, returns that task.
+async fn import_vms(cx: Context, request: ImportVms, is_plan: bool) -> Result<Task, ApiError> {
+    let map = cx.confirmed_map().await?;
 
-        let request_digest = digest(&(request.without_secrets(), is_plan));
-        // A client that has lost its connection repeats the request.
-        let running = map.tasks.values().find(|task| {
-            self.services.executes(task)
-                && matches!(task.work, TaskWork::Import { digest, .. } if digest == request_digest)
-        });
-        if let Some(task) = running {
-            return self.show_new_task(task.id).await;
-        }
-
-        let report = LiveReport::default();
-        let source = Source::new(&self.shared, self.caller(), request, &report, &self.server.uploads).await?;
-        let verb = if is_plan { "plan the import of" } else { "import" };
-        let what = format!("{verb} {}", printable(&source.request.source));
-
-        let import_id = new_uuid();
-        let task = self.new_task(&map, what.clone()).into();
-        let work = TaskWork::Import { request: import_id, digest: request_digest };
-        let begin = TaskCommand::Begin { task, work, now: unix_seconds() };
-        self.services.imports.add(import_id, &report);
-
-        // The offer outlives this request, because the proposal may succeed after the client has left.
-        self.server.imports.add(import_id, Offer { caller: self.caller().clone(), source, report, is_plan });
-        let server = self.server.clone();
-        tokio::spawn(async move {
-            tokio::time::sleep(OFFER_GRACE).await;
-            server.imports.take(import_id);
-        });
-
-        let task = self.propose(Command::Task(begin)).await?.into_task()?;
-        self.audit(ClusterAction::ImportStarted { task: task.0, work: what });
-        self.show_new_task(task).await
+    let request_digest = digest(&(request.without_secrets(), is_plan));
+    // A client that has lost its connection repeats the request.
+    let running = map.tasks.values().find(|task| {
+        cx.shared.executes(task)
+            && matches!(task.work, TaskWork::Import { digest, .. } if digest == request_digest)
+    });
+    if let Some(task) = running {
+        return cx.show_new_task(task.id).await;
     }
 
-    /// Does the work of an import's task.
-    pub(super) async fn run_import(
-        &self,
-        task: &holdfast_cluster::Task,
-        request: u128,
-    ) -> Result<String, String> {
-        let offer = self.server.imports.take(request);
-        let Offer { caller, source, report, is_plan } =
-            offer.ok_or("no recent request to this host has named the source; repeat the command")?;
+    let report = LiveReport::default();
+    let source = Source::new(&cx.shared, cx.caller(), request, &report, &cx.state::<Uploads>()).await?;
+    let verb = if is_plan { "plan the import of" } else { "import" };
+    let what = format!("{verb} {}", printable(&source.request.source));
 
-        let host = self.with_caller(caller);
-        Import { host, task: task.id, source, report, is_plan }.all_vms().await?;
-        Ok(String::new())
-    }
+    let import_id = new_uuid();
+    let task = cx.new_task(&map, what.clone()).into();
+    let work = TaskWork::Import { request: import_id, digest: request_digest };
+    let begin = TaskCommand::Begin { task, work, now: unix_seconds() };
+    cx.state::<Reports>().add(import_id, &report);
 
-    async fn import_report(self, id: TaskId) -> Result<ImportReport, ApiError> {
-        let map = self.newest_map().await;
-        let task =
-            map.tasks.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Task, &id.0.to_string()))?;
-        let TaskWork::Import { request, .. } = task.work else {
-            return Err(ApiError::new(ErrorKind::NotFound, format!("task {} is not an import", id.0)));
+    // The offer outlives this request, because the proposal may succeed after the client has left.
+    cx.state::<Offers>().add(import_id, Offer { caller: cx.caller().clone(), source, report, is_plan });
+    let offers = cx.state::<Offers>();
+    tokio::spawn(async move {
+        tokio::time::sleep(OFFER_GRACE).await;
+        offers.take(import_id);
+    });
+
+    let task = cx.propose(Command::Task(begin)).await?.into_task()?;
+    cx.audit(ClusterAction::ImportStarted { task: task.0, work: what });
+    cx.show_new_task(task).await
+}
+
+/// Does the work of an import's task.
+pub(super) async fn run_import(
+    cx: &Context,
+    task: &holdfast_cluster::Task,
+    request: u128,
+) -> Result<String, String> {
+    let offer = cx.state::<Offers>().take(request);
+    let Offer { caller, source, report, is_plan } =
+        offer.ok_or("no recent request to this host has named the source; repeat the command")?;
+
+    let host = cx.with_caller(caller);
+    Import { host, task: task.id, source, report, is_plan }.all_vms().await?;
+    Ok(String::new())
+}
+
+async fn import_report(cx: Context, id: TaskId) -> Result<ImportReport, ApiError> {
+    let map = cx.newest_map().await;
+    let task =
+        map.tasks.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Task, &id.0.to_string()))?;
+    let TaskWork::Import { request, .. } = task.work else {
+        return Err(ApiError::new(ErrorKind::NotFound, format!("task {} is not an import", id.0)));
+    };
+
+    let mut report =
+        cx.shared.peers.call_host(task.host, &GetImportReport { request }).await?.ok_or_else(|| {
+            let what = format!("{} no longer has the report of task {}", map.host_name(task.host), id.0);
+            ApiError::new(ErrorKind::NotFound, what)
+                .hint("repeat the import; it skips what is already here")
+        })?;
+
+    report.interruption.take_if(|_| task.ended.is_some());
+    // After a cancellation, only the map knows whether the last copy has ended in time.
+    for row in report.vms.iter_mut().filter(|_| task.ended.is_some()) {
+        let vm = map.vm_named(&row.name).filter(|vm| vm.creation_task.is_none());
+        let origin = vm.and_then(|vm| vm.imported_from);
+        let is_prepared = vm.is_some_and(|vm| vm.prepared.is_some());
+        row.progress = None;
+        row.state = match row.state {
+            ImportState::Copying if origin.is_some_and(|it| it.task == Some(id)) => ImportState::Imported,
+            ImportState::Waiting | ImportState::Checking | ImportState::Copying => ImportState::Cancelled,
+            ImportState::Preparing if is_prepared => ImportState::Imported,
+            ImportState::Preparing => ImportState::Unprepared,
+            ended => ended,
         };
-
-        let mut report =
-            self.shared.peers.call_host(task.host, &GetImportReport { request }).await?.ok_or_else(|| {
-                let what = format!("{} no longer has the report of task {}", map.host_name(task.host), id.0);
-                ApiError::new(ErrorKind::NotFound, what)
-                    .hint("repeat the import; it skips what is already here")
-            })?;
-
-        report.interruption.take_if(|_| task.ended.is_some());
-        // After a cancellation, only the map knows whether the last copy has ended in time.
-        for row in report.vms.iter_mut().filter(|_| task.ended.is_some()) {
-            let vm = map.vm_named(&row.name).filter(|vm| vm.creation_task.is_none());
-            let origin = vm.and_then(|vm| vm.imported_from);
-            let is_prepared = vm.is_some_and(|vm| vm.prepared.is_some());
-            row.progress = None;
-            row.state = match row.state {
-                ImportState::Copying if origin.is_some_and(|it| it.task == Some(id)) => ImportState::Imported,
-                ImportState::Waiting | ImportState::Checking | ImportState::Copying => ImportState::Cancelled,
-                ImportState::Preparing if is_prepared => ImportState::Imported,
-                ImportState::Preparing => ImportState::Unprepared,
-                ended => ended,
-            };
-        }
-        Ok(report)
     }
+    Ok(report)
 }

@@ -2,6 +2,7 @@
 //!
 //! The work may be dropped at any point, because the map deletes or pauses an unfinished VM when this task ends.
 
+use crate::handlers::vm_creation::create_vm_with;
 use super::trial::Trial;
 use crate::context::Context;
 use holdfast_api::imports::{ImportState, ImportedVm};
@@ -166,7 +167,7 @@ impl Import {
 
         // After an unknown outcome, the map tells whether the VM was created. If it was not, try again.
         let task = loop {
-            match self.host.create_vm_with(vm.request.clone(), None, Some(vm)).await {
+            match create_vm_with(&self.host, vm.request.clone(), None, Some(vm.imported())).await {
                 Err(error) if matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Unknown) => {}
                 created => break TaskId(created.map_err(with_import_hint)?.id),
             }

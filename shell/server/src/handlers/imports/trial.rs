@@ -2,6 +2,7 @@
 //!
 //! A creation stops at its first refusal. The trial therefore takes the refused wish out of the request, and tries again.
 
+use crate::handlers::vm_creation::create_vm_with;
 use crate::context::Context;
 use holdfast_api::imports::ImportedVm;
 use holdfast_api::vms::CreateVm;
@@ -112,7 +113,7 @@ impl Trial<'_> {
 
     async fn create(&self, request: &CreateVm) -> Result<Created, ApiError> {
         let trial = self.host.dry_run_on(self.map.clone());
-        let task = trial.create_vm_with(request.clone(), None, Some(self.vm)).await?;
+        let task = create_vm_with(&trial, request.clone(), None, Some(self.vm.imported())).await?;
         let end = TaskCommand::End { task: TaskId(task.id), error: None, now: unix_seconds() };
         trial.propose(Command::Task(end)).await?;
         Ok(Created { map: trial.newest_map().await, warnings: task.warnings })
