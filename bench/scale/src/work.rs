@@ -1,17 +1,17 @@
 //! Measures the work that a daemon does on a map, by calling the same functions as the daemon. The times include no
 //! waiting for other hosts or for disks.
 
-use holdfast_control::reports::{Reports, Plugged, ProcessReport, ProcessState};
 use crate::cluster::{Cluster, new_vm};
 use crate::median_time;
 use holdfast_agent::{HostFeatures, launch};
 use holdfast_alarm::{AlarmRegistry, Debouncer, Problem};
 use holdfast_api::watch::Objects;
 use holdfast_cluster::{SingleCommand, VmCommand};
-use holdfast_control::view;
 use holdfast_director::fit::{Demand, check_fit};
 use holdfast_health::{HealthFacts, SegmentHealth, problems};
-use holdfast_server::handlers::watch::WatchedState;
+use holdfast_host::reports::{Plugged, ProcessReport, ProcessState, Reports};
+use holdfast_host::view;
+use holdfast_observe::handlers::watch::WatchedState;
 use holdfast_types::HostId;
 use std::collections::BTreeMap;
 use std::time::Duration;

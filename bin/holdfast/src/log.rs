@@ -3,8 +3,8 @@
 //! A separate thread writes the lines. A journal on a hung disk would otherwise block every thread that logs,
 //! including the one that sends heartbeats.
 
-use crate::failure::Failure;
-use clap::ValueEnum;
+use holdfast_cli::failure::Failure;
+use holdfast_cli::local::LogFormat;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -60,19 +60,15 @@ impl<S: Subscriber> Layer<S> for RepeatLimit {
     }
 }
 
-/// The output format of the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum LogFormat {
-    /// Human-readable text
-    Text,
-    /// Machine-readable, with one JSON object per line
-    Json,
+fn invalid_filter(error: tracing_subscriber::filter::ParseError) -> Failure {
+    let advice = "use a level (error, warn, info, debug, trace) or target=level,target=level";
+    Failure::Local { message: format!("{FILTER_VARIABLE}: {error}; {advice}"), exit_code: 2 }
 }
 
 /// Starts logging. Dropping the result writes the queued lines.
 pub fn start(format: LogFormat) -> Result<WorkerGuard, Failure> {
     let text = std::env::var(FILTER_VARIABLE).ok().filter(|t| !t.is_empty());
-    let filter = EnvFilter::try_new(text.as_deref().unwrap_or(DEFAULT_FILTER)).map_err(Failure::LogFilter)?;
+    let filter = EnvFilter::try_new(text.as_deref().unwrap_or(DEFAULT_FILTER)).map_err(invalid_filter)?;
     let queue = NonBlockingBuilder::default().buffered_lines_limit(MAX_QUEUED_LINES).thread_name("log");
     let (writer, guard) = queue.finish(io::stderr());
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);

@@ -1,117 +1,73 @@
 //! `holdfast recover`.
 
-use crate::failure::Failure;
-use crate::global::Context;
-use crate::output;
-use crate::start_advice::start_advice;
-use clap::Args;
+use super::failures::recovery_failed;
 use holdfast_api::recovery::{FollowReport, RecoverReport, VolumeLoss};
-use holdfast_daemon::recover::{Loss, ParseRecoveryError, RaftPosition, RecoveryPlan, StoppedHost};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cli::failure::Failure;
+use holdfast_cli::global::Context;
+use holdfast_cli::output;
+use holdfast_cli::recover::Recover;
+use holdfast_cli::start_advice::start_advice;
+use holdfast_daemon::recover::{Loss, RaftPosition, RecoveryPlan, StoppedHost};
 
-/// Recover the control plane after a majority of its hosts is permanently lost
-#[derive(Args)]
-#[command(after_help = "Examples:
-  holdfast recover
-  holdfast recover --lost beta --dry-run
-  holdfast recover --lost gamma,delta,epsilon --survivor beta=7.1234
-  holdfast recover --survivor beta=0.0
-  holdfast recover --follow 1-7.1234-00000001a5c3e2f0-6d1b84c7
-
-Stop this host's daemon first. Without options, the command shows this host's position and changes
-nothing. Run that on every remaining host. Then run the second example on only one host: the one
-with the highest position. Make sure that the lost hosts are not running, or two control planes
-would serve the same cluster.
-
-A host that lost its control plane database is normally readmitted by a majority of the others. A
-cluster of two hosts has no such majority. Run the fourth example on the intact host, then let the
-host at position 0.0 follow it.")]
-pub struct Recover {
-    /// Permanently lost hosts, by name or ID
-    #[arg(long, value_name = "HOST", value_delimiter = ',')]
-    lost: Vec<String>,
-    /// Another surviving host and its log position, as printed by `holdfast recover` on that host. May be
-    /// repeated
-    #[arg(long, value_name = "HOST=POSITION", value_parser = survivor)]
-    survivor: Vec<(String, RaftPosition)>,
-    /// Proceed even if the lost hosts may hold the only copy of acknowledged writes
-    #[arg(long, requires = "lost")]
-    accept_loss: bool,
-    /// Show which volumes could lose writes in the recovery, without changing anything
-    #[arg(long)]
-    dry_run: bool,
-    /// Rejoin a control plane that was recovered on another host, using the ticket that `holdfast recover`
-    /// printed there
-    #[arg(long, value_name = "TICKET", conflicts_with_all = ["lost", "survivor", "dry_run"])]
-    follow: Option<String>,
-    /// With --follow: proceed even if this host has newer control plane state than the host that printed the
-    /// ticket, and discard that state
-    #[arg(long, requires = "follow")]
-    discard: bool,
-}
-
-fn survivor(text: &str) -> Result<(String, RaftPosition), String> {
-    let (host, position) = text.split_once('=').ok_or("write HOST=POSITION, like beta=7.1234")?;
-    Ok((host.to_owned(), position.parse().map_err(|e: ParseRecoveryError| e.to_string())?))
-}
-
-impl Recover {
-    /// Makes this stopped host the whole control plane, after the cluster has lost its majority. The other survivors then
-    /// join it with `--follow` and the printed ticket. If no host is named as lost or surviving, only shows the state.
-    pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let stopped = StoppedHost::open(context.local_dir()?.path())?;
-        let dir = context.dir().path().display().to_string();
-        if let Some(ticket) = &self.follow {
-            return follow(context, stopped, ticket, self.discard);
-        }
-
-        let choice =
-            RecoveryPlan { lost: self.lost, survivors: self.survivor, accept_loss: self.accept_loss };
-        let mut report = report(&stopped);
-        if choice.lost.is_empty() && choice.survivors.is_empty() {
-            let text = format!("{}\n\n{}", table(&stopped), what_next(&stopped, &dir));
-            return print(context, &report, &text);
-        }
-
-        let (lost, losses) = stopped.validate(&choice)?;
-        report.lost = lost.iter().map(|n| n.0).collect();
-        report.losses = losses.iter().map(loss).collect();
-        if self.dry_run {
-            return print(context, &report, &format!("{}\nNothing was changed.", loss_table(&losses)));
-        }
-
-        let name = stopped.map().host_name(stopped.host());
-        let without = if lost.is_empty() {
-            String::new()
-        } else {
-            format!(", without {}", stopped.map().host_names(lost))
-        };
-
-        let done = stopped.recover(&choice)?;
-        report.ticket = Some(done.ticket.clone());
-        report.backup_path = Some(done.kept.display().to_string());
-
-        let mut text = format!(
-            "Host {name} is now the whole control plane of cluster {}{without}.\n\n{}\n\nThen, on every other surviving \
-             host, stop the daemon and run:\n  holdfast recover --follow {ticket}\n\nIf a lost host comes \
-             back, stop its daemon and run this there. --discard drops the control plane changes\nthat the \
-             recovered host never received:\n  holdfast recover --follow {ticket} --discard\n\n",
-            report.name,
-            start_advice(context),
-            ticket = done.ticket
-        );
-        if !report.lost.is_empty() {
-            text += "The VMs of a lost host wait until you run `holdfast host confirm-off HOST`.\n";
-        }
-        text += &format!("Backup of the previous control plane database: {}", done.kept.display());
-        print(context, &report, &text)
+/// Makes this stopped host the whole control plane, after the cluster has lost its majority. The other survivors then
+/// join it with `--follow` and the printed ticket. If no host is named as lost or surviving, only shows the state.
+pub fn run(command: Recover, context: &Context) -> Result<(), Failure> {
+    let survivors = command.survivor.iter().map(survivor).collect::<Result<_, _>>()?;
+    let stopped = StoppedHost::open(context.local_dir()?).map_err(recovery_failed)?;
+    let dir = context.dir().display().to_string();
+    if let Some(ticket) = &command.follow {
+        return follow(context, stopped, ticket, command.discard);
     }
+
+    let choice = RecoveryPlan { lost: command.lost, survivors, accept_loss: command.accept_loss };
+    let mut report = report(&stopped);
+    if choice.lost.is_empty() && choice.survivors.is_empty() {
+        let text = format!("{}\n\n{}", table(&stopped), what_next(&stopped, &dir));
+        return print(context, &report, &text);
+    }
+
+    let (lost, losses) = stopped.validate(&choice).map_err(recovery_failed)?;
+    report.lost = lost.iter().map(|n| n.0).collect();
+    report.losses = losses.iter().map(loss).collect();
+    if command.dry_run {
+        return print(context, &report, &format!("{}\nNothing was changed.", loss_table(&losses)));
+    }
+
+    let name = stopped.map().host_name(stopped.host());
+    let without =
+        if lost.is_empty() { String::new() } else { format!(", without {}", stopped.map().host_names(lost)) };
+
+    let done = stopped.recover(&choice).map_err(recovery_failed)?;
+    report.ticket = Some(done.ticket.clone());
+    report.backup_path = Some(done.kept.display().to_string());
+
+    let mut text = format!(
+        "Host {name} is now the whole control plane of cluster {}{without}.\n\n{}\n\nThen, on every other surviving \
+         host, stop the daemon and run:\n  holdfast recover --follow {ticket}\n\nIf a lost host comes \
+         back, stop its daemon and run this there. --discard drops the control plane changes\nthat the \
+         recovered host never received:\n  holdfast recover --follow {ticket} --discard\n\n",
+        report.name,
+        start_advice(context),
+        ticket = done.ticket
+    );
+    if !report.lost.is_empty() {
+        text += "The VMs of a lost host wait until you run `holdfast host confirm-off HOST`.\n";
+    }
+    text += &format!("Backup of the previous control plane database: {}", done.kept.display());
+    print(context, &report, &text)
+}
+
+fn survivor((host, position): &(String, String)) -> Result<(String, RaftPosition), ApiError> {
+    let invalid = |error| ApiError::new(ErrorKind::Invalid, format!("invalid --survivor {host}: {error}"));
+    Ok((host.clone(), position.parse().map_err(invalid)?))
 }
 
 fn follow(context: &Context, stopped: StoppedHost, ticket: &str, discard: bool) -> Result<(), Failure> {
     let host = stopped.host().0;
-    let ticket = stopped.parse_ticket(ticket)?;
+    let ticket = stopped.parse_ticket(ticket).map_err(recovery_failed)?;
     let leader = stopped.map().host_name(ticket.host);
-    let kept = stopped.follow(&ticket, discard)?.display().to_string();
+    let kept = stopped.follow(&ticket, discard).map_err(recovery_failed)?.display().to_string();
     let report = FollowReport { host, follows: ticket.host.0, backup_path: kept };
     if context.json() {
         return output::json(&report);

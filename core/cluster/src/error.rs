@@ -3,6 +3,7 @@
 
 use crate::{ObjectType, Shortage, TaskId};
 use alloc::{boxed::Box, format, string::String};
+use holdfast_types::text::copies_text;
 use holdfast_types::{ClusterId, DiskId, HostId, SegmentKey, Size, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -322,11 +323,6 @@ impl core::fmt::Display for VmResource {
             Self::ReadyDelay => "seconds of delay before it is ready",
         })
     }
-}
-
-/// Returns a number of copies with its noun, for messages.
-pub fn copies_text(copies: u8) -> String {
-    if copies == 1 { "1 copy".into() } else { format!("{copies} copies") }
 }
 
 fn size_fault(size: u64, block: u64, max: u64) -> String {

@@ -79,13 +79,14 @@ pub use disks::failing::{DAMAGE_MEMORY_DAYS, DiskWear, FAILING_EXTENTS, Smart, S
 pub use disks::headroom::{COPY_MEMORY_BYTES, JOURNAL_WARNING_PERCENT};
 pub use disks::record::*;
 pub use disks::shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_PERCENT};
-pub use error::{CommandError, NameFault, ProposeError, VmResource, copies_text};
+pub use error::{CommandError, NameFault, ProposeError, VmResource};
 pub use format::{Format, FormatSupport, Upgrade};
 pub use holdfast_alarm::ObjectType;
 pub use holdfast_placement::BalanceMove;
 pub use holdfast_settings::{
     BootDevice, DiskBus, ImageKind, InterfaceModel, Readiness, VmSettings, VmSettingsPatch,
 };
+pub use holdfast_types::text::copies_text;
 pub use holdfast_types::{UnixSeconds, Uptime};
 pub use hosts::command::*;
 pub use hosts::cpu::{GuestCpu, HostCpu};

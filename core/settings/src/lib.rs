@@ -27,6 +27,14 @@ pub use vlans::{VLAN_IDS, VlanSet, VlanSetError, Vlans};
 /// Name of QEMU's user-mode network, which shares the host's address and always exists. An interface selects
 /// it with an empty network name.
 pub const USER_NETWORK: &str = "user";
+/// Number of copies of a new volume, if the cluster has so many hosts.
+pub const DEFAULT_COPIES: u8 = 3;
+/// Name of the pool that a cluster begins with. The first disks of each host join it.
+pub const DEFAULT_POOL: &str = "default";
+/// Time for which a VM waits for its predecessors.
+pub const DEFAULT_WAIT_SECONDS: u32 = 300;
+/// Time that a guest gets for its boot in a test restore.
+pub const REHEARSAL_WAIT_SECONDS: u64 = 300;
 
 mod image_kind;
 

@@ -80,6 +80,11 @@ fn without_secrets(line: &[char], secrets: &[String]) -> String {
     shown
 }
 
+/// Returns a number of copies with its noun, for messages.
+pub fn copies_text(copies: u8) -> String {
+    if copies == 1 { "1 copy".into() } else { format!("{copies} copies") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,39 +2,40 @@
 //! to the control plane.
 //!
 //! All tasks share one current-thread runtime. None of them is on the I/O path, and none proves this host alive
-//! (see [`holdfast_control::liveness`]). A slow task still delays new maps for the engine, and with them a takeover.
+//! (see [`holdfast_host::liveness`]). A slow task still delays new maps for the engine, and with them a takeover.
 
-use crate::stop;
-use anyhow::Context;
+use crate::dispatch::data_thread::{forward_maps, handle_reports};
+use crate::dispatch::host_requests::{self, work_for_peers};
+use crate::dispatch::tasks::start_assigned;
+use crate::services::Services;
+use crate::{listen, stop};
+use anyhow::Context as _;
+use holdfast_access::token_sync;
+use holdfast_backups::handlers::backup_queries::Queries;
 use holdfast_cluster::{
     AccessCommand, ClusterMap, Command, CommandResult, Creator, Credential, Format, NewCredential, NewHost,
     TokenHash, UnixSeconds,
 };
 use holdfast_consensus::{Director, DirectorConfig};
-use holdfast_control::access::token_sync;
-use holdfast_control::config::{Bootstrap, BootstrapMode};
-use holdfast_control::disks::{add_first_disks, fresh_nonce, open_disks, reports};
-use holdfast_control::dispatch::data_thread::{forward_maps, handle_reports};
-use holdfast_control::dispatch::host_requests::{self, work_for_peers};
-use holdfast_control::dispatch::scheduler;
-use holdfast_control::dispatch::tasks::start_assigned;
-use holdfast_control::events::refused_connections;
-use holdfast_control::liveness::Liveness;
-use holdfast_control::liveness::probes::Probed;
-use holdfast_control::membership::members::{self, renew_certificate};
-use holdfast_control::membership::{raft_group, update_orders};
-use holdfast_control::observe::{alarms, guard, health, network_check, recorder, usage};
-use holdfast_control::rpc::peers::OwnRequest;
-use holdfast_control::services::Services;
-use holdfast_control::volumes::{proposals, reservations, scrub, sessions};
-use holdfast_control::{Shared, snapshots, vms};
 use holdfast_data::{Report, boot_time};
 use holdfast_director::{ACTIVATION_TIMEOUT, BALANCE_PAUSE, LeaderTimeouts};
 use holdfast_engine::Input;
 use holdfast_events::{HostEvent, MemberEvent};
+use holdfast_host::Shared;
+use holdfast_host::config::{Bootstrap, BootstrapMode};
+use holdfast_host::events::refused_connections;
+use holdfast_host::liveness::Liveness;
+use holdfast_host::liveness::probes::Probed;
+use holdfast_host::membership::members::{self, renew_certificate};
+use holdfast_host::membership::{raft_group, update_orders};
+use holdfast_host::request::Context;
+use holdfast_host::rpc::peers::OwnRequest;
 use holdfast_net::Listener;
-use holdfast_server::listen;
+use holdfast_observe::{alarms, guard, health, network_check, recorder, usage};
+use holdfast_storage::disks::{add_first_disks, fresh_nonce, open_disks, reports};
+use holdfast_storage::volumes::{proposals, reservations, scrub, sessions};
 use holdfast_types::ProcessIncarnation;
+use holdfast_vms::snapshots;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
@@ -89,10 +90,10 @@ pub async fn run(
     spawn_membership_tasks(&mut tasks, &services);
     tasks.spawn(reports::report(shared.clone(), services.disk_reports.clone()));
 
-    tasks.spawn(holdfast_control::volumes::check::returned::check_returned_disks(shared.clone()));
-    tasks.spawn(holdfast_control::disks::follow_generations(shared.clone(), services.disks.clone()));
-    tasks.spawn(holdfast_control::disks::encryption::report(shared.clone(), services.disks.clone()));
-    tasks.spawn(holdfast_control::disks::smart::report(shared.clone()));
+    tasks.spawn(holdfast_storage::volumes::check::returned::check_returned_disks(shared.clone()));
+    tasks.spawn(holdfast_storage::disks::follow_generations(shared.clone(), services.disks.clone()));
+    tasks.spawn(holdfast_storage::disks::encryption::report(shared.clone(), services.disks.clone()));
+    tasks.spawn(holdfast_storage::disks::smart::report(shared.clone()));
     tasks.spawn(services.load.clone().run(shared.clone(), vms.clone()));
     tasks.spawn(usage::record(shared.clone(), vms.clone(), record));
 
@@ -103,19 +104,19 @@ pub async fn run(
 
     spawn_scheduled_work(&mut tasks, &services);
 
-    tasks.spawn(listen::serve(services.clone()));
-    let (leases, renewals) = vms::leases::start(shared.clone(), vms.clone())?;
+    let host = Context::new(shared.clone(), accepted.clone(), services.states.clone(), &Queries);
+    tasks.spawn(listen::serve(services.clone(), host.clone()));
+    let (leases, renewals) = holdfast_vms::leases::start(shared.clone(), vms.clone())?;
     tasks.spawn(renewals);
-    let all = services.clone();
-    let start_tasks = move |map: &Arc<ClusterMap>| start_assigned(&all, map);
-    tasks.spawn(vms::run(shared.clone(), vms.clone(), services.disk_sockets.clone(), start_tasks));
-    tasks.spawn(vms::networks::maintain_bridges(shared.clone(), vms.clone()));
+    let start_tasks = move |map: &Arc<ClusterMap>| start_assigned(&host, map);
+    tasks.spawn(holdfast_vms::run(shared.clone(), vms.clone(), services.disk_sockets.clone(), start_tasks));
+    tasks.spawn(holdfast_vms::networks::maintain_bridges(shared.clone(), vms.clone()));
     tasks.spawn(start_up(services.clone(), liveness, had_forgotten));
 
     // Run until a signal, a stop request or the cluster's shutdown arrives, or until a task fails.
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
     let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
-    let mut shutdown = Box::pin(vms::shutdown::run(shared, vms));
+    let mut shutdown = Box::pin(holdfast_vms::shutdown::run(shared, vms));
     let mut with_cluster = false;
     let result = loop {
         tokio::select! {
@@ -152,8 +153,8 @@ fn spawn_watchers(tasks: &mut Tasks, services: &Services) {
     tasks.spawn(forward_maps(shared.clone()));
     tasks.spawn(token_sync::sync_admin_token(shared.clone(), accepted.clone()));
     tasks.spawn(token_sync::sync_named_tokens(shared.clone(), accepted.clone()));
-    tasks.spawn(holdfast_control::access::trust::run(shared.clone(), accepted.clone()));
-    tasks.spawn(vms::deletions::log_finished(shared.clone()));
+    tasks.spawn(holdfast_access::trust::run(shared.clone(), accepted.clone()));
+    tasks.spawn(holdfast_vms::deletions::log_finished(shared.clone()));
     tasks.spawn(alarms::run(shared.clone(), findings.clone()));
     tasks.spawn(findings.login_providers.clone().run(shared.clone()));
     tasks.spawn(health::watch_clients(shared.clone(), vms.clone(), findings.clone()));
@@ -180,7 +181,7 @@ fn spawn_membership_tasks(tasks: &mut Tasks, services: &Services) {
     });
 
     tasks.spawn(update_orders::follow(shared.clone()));
-    tasks.spawn(holdfast_control::update::lead(shared.clone(), findings.clone()));
+    tasks.spawn(holdfast_operations::update::lead(shared.clone(), findings.clone()));
     tasks.spawn(renew_certificate(shared.clone()));
 }
 
@@ -189,11 +190,11 @@ fn spawn_scheduled_work(tasks: &mut Tasks, services: &Services) {
     let shared = &services.shared;
 
     tasks.spawn(scrub::run(shared.clone(), services.scrubbed.clone()));
-    tasks.spawn(holdfast_control::backups::pictures::sweep_regularly(shared.clone()));
-    tasks.spawn(holdfast_control::backups::passwords::add_visible_passwords(shared.clone()));
-    tasks.spawn(scheduler::take_snapshots(shared.clone()));
-    tasks.spawn(holdfast_control::backups::site::keep_described(shared.clone()));
-    tasks.spawn(scheduler::start_backup_jobs(shared.clone()));
+    tasks.spawn(holdfast_backups::pictures::sweep_regularly(shared.clone()));
+    tasks.spawn(holdfast_backups::passwords::add_visible_passwords(shared.clone()));
+    tasks.spawn(snapshots::schedule::take_snapshots(shared.clone()));
+    tasks.spawn(holdfast_backups::site::keep_described(shared.clone()));
+    tasks.spawn(holdfast_backups::schedule::start_backup_jobs(shared.clone()));
     tasks.spawn(snapshots::shortage::report(shared.clone()));
 }
 
@@ -345,7 +346,7 @@ async fn first_run(shared: &Shared, bootstrap: &Bootstrap) -> anyhow::Result<()>
     let hash = holdfast_api::token::from_hex(token_hash).and_then(|h| h.try_into().ok());
     let hash = TokenHash(hash.context("bootstrap.json: invalid token hash")?);
     let expires = UnixSeconds(token_expires_ms / 1000);
-    let creator = Creator::named("holdfast init", holdfast_control::unix_seconds());
+    let creator = Creator::named("holdfast init", holdfast_host::unix_seconds());
     let map = shared.newest_map().await;
     let token = NewCredential::JoinToken { hash, expires };
     shared.propose_until_done(token.command(map.format, creator.clone())).await?;

@@ -10,10 +10,10 @@
 
 use holdfast_cluster::{ClusterMap, losses_without};
 use holdfast_consensus::{RecoveryTicket, StoppedControl, StoreError};
-use holdfast_control::config::{ConfigError, DataDir};
-use holdfast_control::events::Events;
-use holdfast_control::events::log::{EventLog, EventLogError};
 use holdfast_events::MemberEvent;
+use holdfast_host::config::{ConfigError, DataDir};
+use holdfast_host::events::Events;
+use holdfast_host::events::log::{EventLog, EventLogError};
 use holdfast_net::{Identity, IdentityError, pin};
 use holdfast_types::{ClusterId, HostId};
 use std::collections::BTreeSet;
@@ -171,7 +171,7 @@ pub struct StoppedHost {
     host: HostId,
     control: StoppedControl,
     // Prevents a daemon from starting until the recovery is complete.
-    _lock: holdfast_control::config::DirLock,
+    _lock: holdfast_host::config::DirLock,
 }
 
 /// The result of [`StoppedHost::recover`].
@@ -268,7 +268,7 @@ impl StoppedHost {
         let by_name = || self.map().host_named(text).map(|n| n.id);
         let found = by_number.or_else(by_name).or((text == self.host.to_string()).then_some(self.host));
         found.ok_or_else(|| {
-            RecoverError::NoSuchHost(text.chars().take(holdfast_control::config::MAX_NAME).collect())
+            RecoverError::NoSuchHost(text.chars().take(holdfast_api::local::MAX_NAME).collect())
         })
     }
 

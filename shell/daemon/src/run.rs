@@ -4,30 +4,30 @@
 //! The configuration is checked, and the ports for initiators and other hosts are bound, before any disk is
 //! opened. The API and metrics ports are bound later, by a task of the control thread.
 
+use crate::services::Services;
 use crate::{control, files};
 use anyhow::Context;
 use holdfast_consensus::{Control, ControlConfig, Timings};
-use holdfast_control::Shared;
-use holdfast_control::callers::AcceptedTokens;
-use holdfast_control::config::{Config, DataDir, RunOptions};
-use holdfast_control::disks::{LocalDisks, fresh_nonce};
-use holdfast_control::events::Events;
-use holdfast_control::events::log::EventLog;
-use holdfast_control::liveness::heartbeat::Heartbeats;
-use holdfast_control::liveness::rpc::RpcClient;
-use holdfast_control::liveness::{Liveness, LivenessThread};
-use holdfast_control::membership::members;
-use holdfast_control::rpc::peers::PeerClient;
-use holdfast_control::services::Services;
-use holdfast_control::system::programs::BackupProgram;
 use holdfast_data::{DataHandle, DataOptions, Portal, PortalSocket};
 use holdfast_disk::Backend;
 use holdfast_engine::{EngineConfig, FrontEndKind};
+use holdfast_host::Shared;
+use holdfast_host::callers::AcceptedTokens;
+use holdfast_host::config::{Config, DataDir, RunOptions};
+use holdfast_host::events::Events;
+use holdfast_host::events::log::EventLog;
+use holdfast_host::liveness::heartbeat::Heartbeats;
+use holdfast_host::liveness::rpc::RpcClient;
+use holdfast_host::liveness::{Liveness, LivenessThread};
+use holdfast_host::membership::members;
+use holdfast_host::rpc::peers::PeerClient;
+use holdfast_host::system::programs::BackupProgram;
 use holdfast_nbd_client::TRUSTED_SOCKET;
 use holdfast_net::activation::ActivatedSockets;
 use holdfast_net::{Authority, Identity, LocalUsers, Purpose, Refusals};
 use holdfast_qemu::DiskSockets;
 use holdfast_replication::{OwnerConfig, ReplicaConfig};
+use holdfast_storage::disks::{LocalDisks, fresh_nonce};
 use holdfast_store::{PAGE_CACHE_BYTES, StoreConfig};
 use holdfast_types::{HostId, ProcessId};
 use std::fs::DirBuilder;
@@ -143,7 +143,7 @@ async fn run_host(
 fn accepted_tokens(dir: &DataDir) -> anyhow::Result<AcceptedTokens> {
     let accepted = AcceptedTokens::new(dir.load_admin_token()?);
     Ok(match Authority::load(&dir.identity()) {
-        Ok(authority) => accepted.with_sessions(holdfast_control::access::trust::session_secret(&authority)),
+        Ok(authority) => accepted.with_sessions(holdfast_access::trust::session_secret(&authority)),
         Err(error) => {
             tracing::warn!(%error, "cannot accept web console sessions that were started on other hosts");
             accepted
@@ -178,7 +178,7 @@ fn open_front_ends(
 
 fn engine_config(host: HostId, config: &Config, dir: &DataDir) -> EngineConfig {
     let cache_bytes = (holdfast_qemu::host_memory_mib() << 20) * config.metadata_cache_percent / 100;
-    let reads = holdfast_control::config::Reads::here(config.reads);
+    let reads = holdfast_host::config::Reads::here(config.reads);
     tracing::info!("{reads}");
 
     EngineConfig {

@@ -7,22 +7,22 @@
 //! Setup refuses a directory that is in use, an existing file of a different size, and a disk that holds
 //! data. Only the `wipe` option allows a disk to be overwritten.
 
-use holdfast_control::disks::new_disk::{ClaimedDisk, DiskRefused, DiskSpec, new_disk_id};
-use holdfast_control::random_u128;
+use holdfast_api::disk_spec::DiskSpec;
 use holdfast_api::joining::{HostPast, JOIN, JoinAnswer, JoinRequest, Rejoin};
+use holdfast_api::local::{MAX_NAME, Ports, is_valid_name};
 use holdfast_api::token::{AdminToken, JOIN_TOKEN_HOURS, JoinToken, Secret, to_hex};
 use holdfast_api::trust::HostFingerprints;
 use holdfast_api::{ApiError, Client, ErrorKind};
-use holdfast_atomic as atomic;
 use holdfast_cluster::{DEFAULT_POOL, Format};
 use holdfast_consensus::StoppedControl;
-use holdfast_control::callers::token_id;
-use holdfast_control::config::{
-    Bootstrap, BootstrapMode, Config, ConfigError, DataDir, LocalDisk, MAX_NAME, Ports, is_valid_name,
-    names_one_host, render,
+use holdfast_host::callers::token_id;
+use holdfast_host::config::{
+    Bootstrap, BootstrapMode, Config, ConfigError, DataDir, LocalDisk, names_one_host, render,
 };
+use holdfast_host::random_u128;
 use holdfast_net::ca::AuthorityPemError;
 use holdfast_net::{Authority, CaPin, HostKey, Identity, IdentityError, Member, PkiError, Roster, join_key};
+use holdfast_storage::disks::new_disk::{self, ClaimedDisk, DiskRefused, new_disk_id};
 use holdfast_types::{ClusterId, HostId};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
@@ -180,7 +180,7 @@ pub fn init(
     let config = config(options);
     let token = JoinToken { address: config.join_address(), pin, secret: Secret::generate() };
     let token_expires_ms =
-        holdfast_control::unix_ms() + Duration::from_secs(JOIN_TOKEN_HOURS * 3600).as_millis() as u64;
+        holdfast_host::unix_ms() + Duration::from_secs(JOIN_TOKEN_HOURS * 3600).as_millis() as u64;
 
     // Nothing runs yet. The bootstrap record tells the daemon's first run how to create the cluster map.
     let start = BootstrapMode::Init {
@@ -315,7 +315,7 @@ pub async fn rejoin(dir: &DataDir, token: &JoinToken) -> Result<(), SetupError> 
 
     // This host has trusted the expelled hosts until now, so they may have written its Raft log. The key comes last,
     // so that the host never returns with that log.
-    let aside = dir.path().join(format!("control.before-rejoin-{}", holdfast_control::unix_ms()));
+    let aside = dir.path().join(format!("control.before-rejoin-{}", holdfast_host::unix_ms()));
     std::fs::rename(dir.control(), &aside).map_err(|source| SetupError::Io { path: aside, source })?;
     make_private(&dir.control())?;
 
@@ -432,9 +432,10 @@ fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupErr
     }
 
     if options.is_for_unit {
-        options.disks.iter().try_for_each(DiskSpec::check_for_unit)?;
+        options.disks.iter().try_for_each(new_disk::check_for_unit)?;
     }
-    let claimed = options.disks.iter().map(|spec| spec.claim(options.wipe)).collect::<Result<_, _>>()?;
+    let claimed =
+        options.disks.iter().map(|spec| new_disk::claim(&spec, options.wipe)).collect::<Result<_, _>>()?;
 
     // Something that accepts a connection there already uses the daemon's port.
     let address = config(options).host_address();
@@ -486,13 +487,13 @@ fn finish(
     claimed: Vec<ClaimedDisk>,
 ) -> Result<(), SetupError> {
     let write = |path: PathBuf, text: String, mode| {
-        atomic::write(&path, text.as_bytes(), mode).map_err(|source| SetupError::Io { path, source })
+        holdfast_atomic::write(&path, text.as_bytes(), mode).map_err(|source| SetupError::Io { path, source })
     };
     dir.save_admin_token(admin_token)?;
     dir.save_members(members)?;
     dir.save_bootstrap(bootstrap)?;
     claimed.into_iter().try_for_each(ClaimedDisk::wipe)?;
-    write(dir.config_file(), render(config), atomic::PUBLIC)
+    write(dir.config_file(), render(config), holdfast_atomic::PUBLIC)
 }
 
 #[cfg(test)]

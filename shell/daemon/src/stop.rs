@@ -1,11 +1,10 @@
 //! Drives the planned stop of the daemon.
 
+use crate::services::Services;
 use holdfast_cluster::{ClusterMap, VmRun};
-use holdfast_control::procedures::drive;
-use holdfast_control::services::Services;
-use holdfast_control::vms;
 use holdfast_data::boot_time;
 use holdfast_engine::Input;
+use holdfast_host::procedures::drive;
 use holdfast_procedures::Answer;
 use holdfast_procedures::stop::{PlannedStop, StopAction};
 use std::collections::BTreeSet;
@@ -15,7 +14,7 @@ use std::sync::Arc;
 const RECORD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Hands over this host's segments, writes back all data, and shuts down consensus.
-pub async fn stop(services: &Arc<Services>, leases: &vms::leases::LeaseThread, with_cluster: bool) {
+pub async fn stop(services: &Arc<Services>, leases: &holdfast_vms::leases::LeaseThread, with_cluster: bool) {
     let shared = &services.shared;
     let began = boot_time();
     let procedure = match with_cluster {
@@ -23,7 +22,7 @@ pub async fn stop(services: &Arc<Services>, leases: &vms::leases::LeaseThread, w
         false => PlannedStop::new(began, &shared.map(), shared.host),
     };
     // The stop was requested even if its steps time out, as they do without a majority.
-    let recorded = tokio::time::timeout(RECORD_TIMEOUT, vms::boots::record_clean_stop(shared));
+    let recorded = tokio::time::timeout(RECORD_TIMEOUT, holdfast_vms::boots::record_clean_stop(shared));
     let steps = drive(shared, procedure, |action| Box::pin(act(services, leases, action)));
     let (outcome, _) = tokio::join!(steps, recorded);
 
@@ -38,7 +37,7 @@ pub async fn stop(services: &Arc<Services>, leases: &vms::leases::LeaseThread, w
 }
 
 /// Performs one action of the procedure that stops the daemon in good order, and returns its answer.
-async fn act(services: &Services, leases: &vms::leases::LeaseThread, action: StopAction) -> Answer {
+async fn act(services: &Services, leases: &holdfast_vms::leases::LeaseThread, action: StopAction) -> Answer {
     let shared = &services.shared;
     match action {
         StopAction::CountOwnedSegments(reply) => {
@@ -62,7 +61,7 @@ async fn act(services: &Services, leases: &vms::leases::LeaseThread, action: Sto
         }
         StopAction::WriteBack(reply) => {
             shared.data.checkpoint().await;
-            holdfast_control::disks::record_generations(shared, &services.disks).await;
+            holdfast_storage::disks::record_generations(shared, &services.disks).await;
             reply.done()
         }
         StopAction::Close(reply) => {

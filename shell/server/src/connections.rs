@@ -4,12 +4,12 @@
 //! connections. The origin or token with the most connections loses its oldest one. In a flood of connections that send
 //! nothing, these silent connections are closed first.
 
-use crate::routes::ClientAddress;
 use crate::http::{LoginName, MAX_CONNECTIONS};
-use crate::lifetime::Lifetime;
 use axum::Router;
 use axum::http::Request;
-use holdfast_control::callers::Caller;
+use holdfast_host::callers::Caller;
+use holdfast_host::request::lifetime::Lifetime;
+use holdfast_host::request::routes::ClientAddress;
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;

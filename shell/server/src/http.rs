@@ -7,13 +7,9 @@
 //! The server limits the number of connections, concurrent requests per connection, request size, and the
 //! time to send headers and bodies. Dropping a server closes its connections.
 
-use crate::routes::{ClientAddress, error_response, MAX_BODY_BYTES};
 use crate::connections::{Client, ConnectionService, Connections, LastCaller};
-use crate::context::Context;
-use crate::handlers::routes;
-use crate::lifetime::Lifetime;
 use crate::metrics::{CONTENT_TYPE, Metrics};
-use crate::{openapi, pages, session, web};
+use crate::{openapi, pages, web};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -22,15 +18,19 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures::stream::{self, StreamExt};
+use holdfast_access::session;
 use holdfast_api::{ApiError, ErrorKind, joining};
-use holdfast_control::callers::{AcceptedTokens, Caller};
+use holdfast_host::callers::{AcceptedTokens, Caller};
+use holdfast_host::request::lifetime::Lifetime;
+use holdfast_host::request::routes::{ClientAddress, MAX_BODY_BYTES, error_response};
+use holdfast_host::request::{Context, Routes};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
@@ -56,15 +56,19 @@ pub enum Access {
     Token(AcceptedTokens),
 }
 
-/// Builds the API router for `host`.
-pub(crate) fn router(host: Context, access: Access) -> Router {
+/// Builds the API router for `host`, with the endpoints that `routes` returns.
+pub fn router(host: Context, routes: fn() -> Routes, access: Access) -> Router {
     // Build the document only once, because anyone may request it.
-    static DOCUMENT: LazyLock<String> =
-        LazyLock::new(|| openapi::document(env!("CARGO_PKG_VERSION")).to_string());
-    let document = || async { ([(header::CONTENT_TYPE, "application/json")], DOCUMENT.as_str()) };
+    static DOCUMENT: OnceLock<String> = OnceLock::new();
+    let document = move || async move {
+        let text = DOCUMENT.get_or_init(|| openapi::document(routes()).to_string());
+        ([(header::CONTENT_TYPE, "application/json")], text.as_str())
+    };
     let sessions = match &access {
         Access::Socket => Router::new(),
-        Access::Token(accepted) => crate::login_pages::routes(accepted).merge(crate::provider_login::routes()),
+        Access::Token(accepted) => {
+            crate::login_pages::routes(accepted).merge(crate::provider_login::routes())
+        }
     };
     routes()
         .router

@@ -1,23 +1,23 @@
 //! The routes with which a browser logs in and out.
 
-use axum::response::{Response, IntoResponse};
-use crate::handlers::login::{open_login_link, log_out};
-use crate::handlers::credentials::log_in;
-use crate::routes::{ApiRequest, RawRequest, ClientAddress, error_response};
-use crate::operation::Operation;
-use crate::context::Context;
 use crate::web;
 use axum::Router;
 use axum::extract::{Query, Request, State};
 use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use holdfast_access::handlers::credentials::log_in;
+use holdfast_access::handlers::login::{log_out, open_login_link};
+use holdfast_access::session::{Holder, SESSION_HOURS, Session, is_same_origin, set_cookie};
 use holdfast_api::endpoint::Empty;
 use holdfast_api::login::LOG_IN;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_control::callers::{AcceptedTokens, Caller};
 use holdfast_events::{Outcome, RequestEvent};
+use holdfast_host::callers::{AcceptedTokens, Caller};
+use holdfast_host::request::Context;
+use holdfast_host::request::operation::Operation;
+use holdfast_host::request::routes::{ApiRequest, ClientAddress, RawRequest, error_response};
 use serde::Deserialize;
-use crate::session::{is_same_origin, SESSION_HOURS, Holder, set_cookie, Session};
 
 /// The query string of a login link.
 #[derive(Deserialize)]

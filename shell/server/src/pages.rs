@@ -1,8 +1,6 @@
 //! Documentation pages about errors and problems. The daemon serves them itself, so they work without
 //! internet access.
 
-use crate::routes::error_response;
-use crate::context::Context;
 use axum::Router;
 use axum::extract::Path;
 use axum::http::header;
@@ -10,6 +8,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use holdfast_alarm::Code;
 use holdfast_api::{ApiError, ErrorKind};
+use holdfast_host::request::Context;
+use holdfast_host::request::routes::error_response;
 
 fn text(text: String) -> Response {
     ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], text).into_response()

@@ -3,12 +3,7 @@
 //! No host stores a login that has begun. Its `state` is signed together with a random cookie, so any host can finish
 //! it, but only for the same browser. The nonce and the PKCE verifier are derived from the state with the same key.
 
-use holdfast_control::access::oidc::{Client, Identity, ProviderError, Redemption, WithheldGroups, is_issuer, quoted, redirect_url, Clients};
-use crate::session::{self, start_session};
 use crate::web;
-use crate::handlers::login::personal_token;
-use crate::routes::ClientAddress;
-use crate::context::Context;
 use axum::Router;
 use axum::extract::{Path, Query, State};
 use axum::http::request::Parts;
@@ -17,12 +12,19 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use holdfast_access::handlers::login::personal_token;
+use holdfast_access::oidc::{
+    Client, Clients, Identity, ProviderError, Redemption, WithheldGroups, is_issuer, quoted, redirect_url,
+};
+use holdfast_access::session::{self, start_session};
 use holdfast_api::token::Secret;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{LoginProvider, Person};
-use holdfast_control::callers::Caller;
-use holdfast_control::unix_seconds;
 use holdfast_events::AccessAction;
+use holdfast_host::callers::Caller;
+use holdfast_host::request::Context;
+use holdfast_host::request::routes::ClientAddress;
+use holdfast_host::unix_seconds;
 use holdfast_net::pin::{hmac_sha256, same_secret, sha256};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -4,7 +4,6 @@
 //! The HTML page is generated for each request and never cached. All other files have the build hash in their
 //! path and are cached indefinitely. The files reveal nothing about the cluster and need no token.
 
-use crate::context::Context;
 use axum::Router;
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
@@ -12,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use holdfast_api::ApiError;
 use holdfast_api::token::Secret;
+use holdfast_host::request::Context;
 
 /// An embedded file of the web console.
 struct File {

@@ -2,12 +2,12 @@
 //!
 //! Besides panics, it finds file names that leave their folder, lost disks, and control characters in messages.
 
-use holdfast_control::imports::gunzip;
 use holdfast_import::disk::{self, Descriptor, Directory, DiskError, SparseHeader, Stored};
 use holdfast_import::{
     Choices, Chunks, Description, Differences, DiskSource, Format, Manifest, PackagedFile, Places, Reference,
     Refusal, Scope,
 };
+use holdfast_imports::gunzip;
 use std::ops::Range;
 
 /// The length to which an image is repeated, so that a short input reaches the tables of a VHDX.

@@ -30,7 +30,7 @@ pub struct RehearsalPlan {
 }
 
 impl RehearsalPlan {
-    pub const DEFAULT_WAIT_SECONDS: u64 = 300;
+    pub const DEFAULT_WAIT_SECONDS: u64 = holdfast_settings::REHEARSAL_WAIT_SECONDS;
     pub(crate) const WAIT_SECONDS: RangeInclusive<u64> = 1..=3600;
     pub(crate) const EVERY_SECONDS: RangeInclusive<u64> = 3600..=366 * 24 * 3600;
 }

@@ -6,8 +6,7 @@
 use crate::{ClusterMap, CommandError, DEFAULT_POOL, Host, Volume};
 use holdfast_types::HostId;
 
-/// Number of copies of a new volume, if the cluster has so many hosts.
-pub const DEFAULT_COPIES: u8 = 3;
+pub use holdfast_settings::DEFAULT_COPIES;
 
 impl ClusterMap {
     pub fn is_tie_breaker(&self, host: HostId) -> bool {

@@ -4,8 +4,7 @@ use crate::ClusterMap;
 use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
-/// Name of the pool that a cluster begins with. The first disks of each host join it.
-pub const DEFAULT_POOL: &str = "default";
+pub use holdfast_settings::DEFAULT_POOL;
 
 /// A group of disks on which volumes are placed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use holdfast_settings::Readiness;
 use holdfast_types::{ProcessId, ProcessIncarnation, VmId};
 use serde::{Deserialize, Serialize};
 
-pub const DEFAULT_WAIT_SECONDS: u32 = 300;
+pub use holdfast_settings::DEFAULT_WAIT_SECONDS;
 /// The upper limit of a wait, of a delay, and of [`StartWait::excused_seconds`].
 pub const MAX_WAIT_SECONDS: u32 = 3600;
 pub const MAX_PREDECESSORS: usize = 16;

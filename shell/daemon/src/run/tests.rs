@@ -1,7 +1,5 @@
 //! Tests of the API of a running host, over both the Unix socket and TLS.
 
-use holdfast_server::routes::MAX_BODY_BYTES;
-use holdfast_server::http::{MAX_CONNECTIONS, bind_unix};
 use crate::testing::{TestHost, until};
 use futures::StreamExt;
 use holdfast_api::access::{API_TOKENS, CREATE_API_TOKEN, CreateApiToken};
@@ -22,7 +20,9 @@ use holdfast_api::vms::{DELETE_VM, VM_CONSOLE, VMS, VmAction, action_endpoint};
 use holdfast_api::volumes::{CREATE_VOLUME, CreateVolume, VOLUME};
 use holdfast_api::watch::{WATCH, WatchEvent};
 use holdfast_api::{Client, ErrorKind};
+use holdfast_host::request::routes::MAX_BODY_BYTES;
 use holdfast_net::CaPin;
+use holdfast_server::http::{MAX_CONNECTIONS, bind_unix};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::io;
 use std::os::unix::fs::PermissionsExt;

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::testing::TestHost;
-use holdfast_control::disks::new_disk::{DiskSpecError, MIN_DISK_BYTES};
+use holdfast_api::disk_spec::{DiskSpecError, MIN_DISK_BYTES};
+use holdfast_storage::disks::new_disk;
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 
@@ -125,7 +126,7 @@ fn disks_that_cannot_be_used_say_why_and_what_next() {
 
     // An existing file must have the stated size.
     let spec = DiskSpec { path: path("large").into(), size: Some(3 << 30) };
-    let error = spec.claim(false).unwrap_err().to_string();
+    let error = new_disk::claim(&spec, false).unwrap_err().to_string();
     assert!(error.contains("exists with 2 GiB, not 3 GiB"), "{error}");
 
     // The text after a colon is a size, but the colons in a device's path must not yield one.

@@ -1,14 +1,14 @@
 //! Tests that need no host. shell/daemon tests the whole API of a running one.
 
-use crate::operation::Operation;
 use super::*;
-use crate::routes::RawRequest;
 use holdfast_api::Client;
 use holdfast_api::console::Console;
 use holdfast_api::endpoint::Role;
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::vms::VM_CONSOLE;
-use holdfast_control::callers::NamedToken;
+use holdfast_host::callers::NamedToken;
+use holdfast_host::request::operation::Operation;
+use holdfast_host::request::routes::RawRequest;
 use holdfast_net::{Authority, CaPin, Identity};
 use holdfast_types::{ClusterId, HostId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

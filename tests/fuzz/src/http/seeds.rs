@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 ///
 /// A request is a caller and a text: the method and the path, any header lines, a blank line, and the body.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let document = holdfast_server::openapi::document("0");
+    let document = holdfast_daemon::routes::document();
     let mut requests = Vec::new();
 
     for (path, operations) in fields(&document["paths"]) {

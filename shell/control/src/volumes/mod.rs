@@ -1,8 +1,0 @@
-//! The services of volumes: sessions, reservations, checks, scrubs, and the proposals of segment owners.
-
-pub mod check;
-pub mod clients;
-pub mod proposals;
-pub mod reservations;
-pub mod scrub;
-pub mod sessions;

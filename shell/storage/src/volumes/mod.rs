@@ -1,0 +1,7 @@
+//! The services of volumes: sessions, reservations, checks, scrubs, and the proposals of segment owners.
+
+pub mod check;
+pub mod proposals;
+pub mod reservations;
+pub mod scrub;
+pub mod sessions;
