@@ -125,7 +125,7 @@ changelog >"$doc/changelog"
 notices >"$doc/third-party"
 gzip -9n "$tree"/usr/share/man/man1/* "$doc/changelog" "$doc/third-party"
 
-install -m 755 packaging/debian/{postinst,prerm,postrm} "$tree/DEBIAN/"
+install -m 755 packaging/debian/{preinst,postinst,prerm,postrm} "$tree/DEBIAN/"
 depends=$(depends)
 sed -e "s|@VERSION@|$version|; s|@ARCHITECTURE@|$architecture|; s|@MAINTAINER@|$maintainer|; s|@DEPENDS@|$depends|" \
     -e "s|@SIZE@|$(du -ks --apparent-size "$tree/usr" | cut -f1)|" \

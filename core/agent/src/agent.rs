@@ -7,7 +7,7 @@ use crate::readiness::Signs;
 use crate::{Action, Case, Freeze, HostFeatures, Outcome, Role, Step, launch};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, sync::Arc, vec::Vec};
-use holdfast_cluster::{ClusterMap, DesiredState, Format, HostState, StartGraph, Vm, VmExitKind, VmStall};
+use holdfast_cluster::{ClusterMap, DesiredState, HostState, StartGraph, Vm, VmExitKind, VmStall};
 use holdfast_director::ha::{Contact, may_run_elsewhere};
 use holdfast_types::{Duration, HostId, ProcessId, Time};
 use holdfast_vm::{Launch, Lifecycle, PauseReason};
@@ -161,7 +161,7 @@ impl Agent {
             // List the possible actions, the most urgent first. Those for the devices come last.
             let mut actions = Vec::from_iter(history.lifecycle_action(&case));
             if let (Some(vm), Some(process)) = (vm, process) {
-                actions.extend(history.stall_report(now, map, vm, &case, process));
+                actions.extend(history.stall_report(now, vm, &case, process));
                 actions.extend(history.freeze.is_thaw_due(&case).then_some(Action::Thaw));
                 if runs_undisturbed(&case) {
                     actions.extend(history.signs.action(now, map, &graph, vm));
@@ -273,15 +273,14 @@ impl History {
     fn stall_report(
         &self,
         now: Time,
-        map: &ClusterMap,
         vm: &Vm,
         case: &Case<'_>,
         process: &LocalProcess,
     ) -> Option<Action> {
         let has_disk_error = self.disk_error.is_some_and(|at| now.since(at) < RECOVERED_AFTER);
-        let is_thaw_overdue = self.freeze.is_overdue() && map.format >= Format::V0_2;
+        let is_thaw_overdue = self.freeze.is_overdue();
         let is_disconnected =
-            process.launch.interfaces.iter().any(|it| it.is_unplugging) && map.format >= Format::V0_2;
+            process.launch.interfaces.iter().any(|it| it.is_unplugging);
         let stall = case
             .is_unresponsive
             .then_some(VmStall::Unresponsive)

@@ -147,7 +147,7 @@ impl Freeze {
                 owed(true)
             }
             State::Asked { until } | State::Held { until } if now >= until => owed(false),
-            // A target of version 0.1 would not thaw the guest.
+            // The target does not know when the freeze ends.
             State::Held { .. } if self.is_migrating => owed(false),
             state => state,
         };

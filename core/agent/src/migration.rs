@@ -7,9 +7,9 @@
 use crate::{HostFeatures, launch};
 use alloc::{string::String, vec::Vec};
 use core::num::NonZeroU64;
-use holdfast_cluster::{ClusterMap, Command, FenceTarget, Format, Migration, TaskId, Vm, VmCommand};
+use holdfast_cluster::{ClusterMap, Command, FenceTarget, Migration, TaskId, Vm, VmCommand};
 use holdfast_types::{ProcessId, VmId, VolumeId};
-use holdfast_vm::{LaunchInterface, Lifecycle, PauseReason};
+use holdfast_vm::LaunchInterface;
 
 /// A migration of a VM away from this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,12 +39,6 @@ impl OutgoingMigration {
             Some(Self { vm: vm.id, name: vm.name.clone(), source: run.process, target })
         };
         map.vms.values().find_map(|vm| leaves(vm))
-    }
-
-    /// Returns true if the guest has never run, and the target may have version 0.1, which would never resume it.
-    pub fn is_too_early(format: Format, source: &Lifecycle) -> bool {
-        format < Format::V0_2
-            && matches!(source, Lifecycle::Starting | Lifecycle::Paused(PauseReason::Prelaunch))
     }
 
     pub fn state(&self, map: &ClusterMap) -> MigrationState {
@@ -111,19 +105,6 @@ mod tests {
     use super::*;
     use holdfast_cluster::VmRun;
     use holdfast_types::HostId;
-
-    #[test]
-    fn a_guest_that_has_never_run_migrates_only_once_the_upgrade_is_confirmed() {
-        for (source, expected) in [
-            (Lifecycle::Starting, true),
-            (Lifecycle::Paused(PauseReason::Prelaunch), true),
-            (Lifecycle::Paused(PauseReason::ByUs), false),
-            (Lifecycle::Running, false),
-        ] {
-            assert_eq!(OutgoingMigration::is_too_early(Format::FIRST, &source), expected, "{source:?}");
-            assert!(!OutgoingMigration::is_too_early(Format::V0_2, &source), "{source:?}");
-        }
-    }
 
     #[test]
     fn migrations_share_the_limits_of_their_source_and_of_their_target() {

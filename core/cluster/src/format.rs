@@ -15,12 +15,14 @@ use serde::{Deserialize, Serialize};
 pub struct Format(pub u8);
 
 impl Format {
-    /// The format of version 0.1. Lower numbers are refused.
+    /// The format of version 0.1, which is only read. Every log begins in it, and lower numbers are refused.
     pub const FIRST: Format = Format(54);
     /// The format of version 0.2.
     pub const V0_2: Format = Format(55);
     /// The format of version 0.3.
     pub const V0_3: Format = Format(56);
+    /// The oldest format in which a host serves. A daemon raises an older cluster to it.
+    pub const OLDEST_SERVED: Format = Format::V0_2;
     /// The latest format that this build supports. A new cluster begins in it.
     pub const KNOWN: Format = Format::V0_3;
 
@@ -37,33 +39,6 @@ impl Format {
 
 /// The features that each format enables, worded for a list that operators read.
 const ABILITIES: &[(Format, &str)] = &[
-    (Format::V0_2, "the return of a failed disk with its data"),
-    (Format::V0_2, "the salvage of segments that have no copy left"),
-    (Format::V0_2, "exact warnings before a salvage"),
-    (Format::V0_2, "volume clones with fewer copies than their origin"),
-    (Format::V0_2, "templates, answer files for Windows, and changes of cloud-init data"),
-    (Format::V0_2, "limits on the requests and the bandwidth of disks"),
-    (Format::V0_2, "VMs with nine or ten interfaces"),
-    (Format::V0_2, "the spreading of copies and VMs over failure domains"),
-    (Format::V0_2, "snapshots that wait for slow disks"),
-    (Format::V0_2, "fast checks of empty space"),
-    (Format::V0_2, "the preparation of imported guests"),
-    (Format::V0_2, "the alarms for file systems that stay frozen, and for guests that lose a tap"),
-    (Format::V0_2, "the display of encrypted and locked disks"),
-    (Format::V0_2, "alarms and refusals before copies fill a journal"),
-    (Format::V0_2, "rules that select by tag, changes of networks, and the error codes of tasks"),
-    (Format::V0_2, "failovers that leave added memory pending"),
-    (Format::V0_2, "new attempts at a failed evacuation"),
-    (Format::V0_2, "failovers to a host whose update was interrupted"),
-    (Format::V0_2, "the start of a guest that obeys a cancelled shutdown late"),
-    (Format::V0_2, "rollbacks that stop a running VM, or continue after an interruption"),
-    (Format::V0_2, "deletions of VMs and disks that continue after an interruption"),
-    (Format::V0_2, "the creators of credentials, and join tokens that end with their creator"),
-    (Format::V0_2, "the revocation of single join tokens"),
-    (Format::V0_2, "a required second factor"),
-    (Format::V0_2, "warm imports, and imports that continue after an interruption"),
-    (Format::V0_2, "IDs for pools, rules, policies, targets, API tokens and login providers"),
-    (Format::V0_2, "a single verified backup in the status of backups"),
     (
         Format::V0_3,
         "several CHAP accounts, and a list of clients for each volume; narrow the inherited ones in `holdfast volume show`",

@@ -9,7 +9,7 @@ use crate::{HostIndex, waits_for_host};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DesiredState, Downtime, Format, NewVm, RuleBook, UnixSeconds, Vm,
+    ClusterMap, Command, CommandResult, DesiredState, Downtime, NewVm, RuleBook, UnixSeconds, Vm,
     VmCommand, VmExit, VmRun, VmSettings, apply,
 };
 use holdfast_types::{HostId, VmId};
@@ -126,7 +126,7 @@ pub(crate) fn staying_off<'a>(map: &ClusterMap, vms: &[&'a Vm]) -> Vec<(&'a Vm, 
 fn play_restarts<'a>(map: &ClusterMap, vms: &[&'a Vm]) -> (Forecast, Vec<(&'a Vm, PendingReason)>) {
     let mut exited = map.clone();
     for vm in vms {
-        exited.vms.insert(vm.id, ended(map, vm, vm.settings_at_start()).into());
+        exited.vms.insert(vm.id, ended(vm, vm.settings_at_start()).into());
     }
     let after = Forecast::with(&exited, []);
 
@@ -188,7 +188,7 @@ fn grown(map: &ClusterMap) -> Option<ClusterMap> {
     };
     let mut grown = None;
     for vm in map.real_vms().filter(|vm| grows(vm)) {
-        let restarting = ended(map, vm, vm.settings_at_start());
+        let restarting = ended(vm, vm.settings_at_start());
         grown.get_or_insert_with(|| map.clone()).vms.insert(vm.id, restarting.into());
     }
     grown
@@ -238,15 +238,15 @@ fn keeps_reserve_with_settings(map: &ClusterMap, vm: &Vm, new: &VmSettings, cloc
         return true;
     }
 
-    let before = Forecast::with(map, [ended(map, vm, &old)]);
-    let after = Forecast::with(map, [ended(map, vm, new)]);
+    let before = Forecast::with(map, [ended(vm, &old)]);
+    let after = Forecast::with(map, [ended(vm, new)]);
     // The change may be the remedy for a VM that cannot start as it is.
     before.pending.contains_key(&vm.id)
         || !after.pending.contains_key(&vm.id) && after.is_as_safe_as(&before, clock)
 }
 
 /// Returns the VM as it is when its guest has ended, and it waits for a start with `settings`.
-pub(crate) fn ended(map: &ClusterMap, vm: &Vm, settings: &VmSettings) -> Vm {
+pub(crate) fn ended(vm: &Vm, settings: &VmSettings) -> Vm {
     let exit = vm.run.map(|run| VmExit { host: run.host, ..VmExit::default() });
     let mut ended = Vm {
         wanted: DesiredState::Running,
@@ -258,7 +258,7 @@ pub(crate) fn ended(map: &ClusterMap, vm: &Vm, settings: &VmSettings) -> Vm {
         ended: exit.or_else(|| vm.ended.clone()),
         ..vm.clone()
     };
-    if vm.run.is_some() && map.format >= Format::V0_2 {
+    if vm.run.is_some() {
         ended.downtime = Downtime::Interruption;
     }
     *ended.settings_mut() = settings.clone();

@@ -6,7 +6,7 @@
 use crate::fit::staying_off;
 use crate::vms::PendingReason;
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
-use holdfast_cluster::{ClusterMap, DesiredState, Format, RuleBook, Vm, VmDisk};
+use holdfast_cluster::{ClusterMap, DesiredState, RuleBook, Vm, VmDisk};
 use holdfast_types::{VmId, VolumeId};
 
 /// Returns a warning for each VM whose restart or rollback waits for its guest, and will find no host.
@@ -62,12 +62,10 @@ pub(crate) fn is_asked_to_exit(vm: &Vm) -> bool {
 }
 
 /// Returns a remark if a start of the VM cancels a request that its guest may have received.
-pub fn cancelled_by_start(map: &ClusterMap, vm: &Vm) -> Option<String> {
+pub fn cancelled_by_start(vm: &Vm) -> Option<String> {
     let request = if vm.is_restarting { "restart" } else { "shutdown" };
-    let sequel =
-        if map.format >= Format::V0_2 { "then starts again if it finds a host" } else { "may then stay off" };
     (vm.wanted_of_process() == DesiredState::ShutDown)
-        .then(|| format!("its {request} is cancelled, but the guest may still obey it; the VM {sequel}"))
+        .then(|| format!("its {request} is cancelled, but the guest may still obey it; the VM then starts again if it finds a host"))
 }
 
 /// Returns true if the disk's volume remains after the deletion of its VM. The guest's exit first completes each detach.

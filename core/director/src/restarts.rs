@@ -10,7 +10,7 @@ use crate::outlook::is_asked_to_exit;
 use crate::rules::Wishes;
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 use core::cmp::Reverse;
-use holdfast_cluster::{ClusterMap, Format, RuleKind, Vm, needed_mib};
+use holdfast_cluster::{ClusterMap, RuleKind, Vm, needed_mib};
 use holdfast_types::HostId;
 
 /// The rooms on one host.
@@ -42,9 +42,7 @@ struct Choice<'a> {
 
 /// Returns true if the VM starts again when its process has obeyed the request to end.
 pub(crate) fn awaits_exit(map: &ClusterMap, vm: &Vm) -> bool {
-    // In the first format, a VM loses its claim with its guest's exit. Another restart could then keep it off.
     is_asked_to_exit(vm)
-        && map.format >= Format::V0_2
         && vm.run.is_some_and(|run| map.is_responsive(run.host))
 }
 
@@ -71,7 +69,7 @@ impl<'a> HostIndex<'a> {
             if provided.contains(&vm.id) {
                 continue;
             }
-            let next = ended(map, vm, vm.settings_at_start());
+            let next = ended(vm, vm.settings_at_start());
             let memory_mib = vm.spec.settings.memory_mib();
 
             vm.hosts().for_each(|host| self.release(host, vm));
@@ -121,7 +119,7 @@ impl<'a> HostIndex<'a> {
         let members = present.companions.iter().map(|(other, _)| *other);
         let companions =
             Vec::from_iter(members.filter(|it| awaits_exit(map, it) || it.interrupted_on().is_some()));
-        let exited = Vec::from_iter(companions.iter().map(|it| ended(map, it, it.settings_at_start())));
+        let exited = Vec::from_iter(companions.iter().map(|it| ended(it, it.settings_at_start())));
         let needed: u64 = exited.iter().chain([vm]).map(|it| needed_mib(it.spec.settings.memory_mib())).sum();
 
         let mut wishes = self.wishes(vm);

@@ -130,7 +130,7 @@ impl Engine {
             shard,
             layout: Arc::new(Layout::new(config.host, config.shards)),
             latest_connections: BTreeMap::new(),
-            format_of_peers: Format::FIRST,
+            format_of_peers: Format::OLDEST_SERVED,
             incarnation: None,
             map: Arc::new(ClusterMap::default()),
             exports: Exports::default(),

@@ -2,7 +2,7 @@
 
 use crate::backup_problems::check_backups;
 use crate::clients::client_problems;
-use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, take_back, unplaceable_copies};
+use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, TAKE_BACK, unplaceable_copies};
 use crate::guard_problems::{MAX_NAMED_HOSTS, guard_findings};
 use crate::host_problems::{HostFacts, SpaceHistory, console_certificate, hosts};
 use crate::path_problems::paths;
@@ -338,7 +338,6 @@ fn lost_host_advice(map: &ClusterMap, host: HostId) -> String {
 /// Returns the problems for volume data that is or may be lost with failed disks. They need operator action.
 fn lost(map: &ClusterMap, Loss { volume, segments, in_doubt, gone }: &Loss) -> Vec<Problem> {
     let subject = || Subject::new(ObjectType::Volume, volume);
-    let take_back = take_back(map);
     let mut found = Vec::new();
 
     if *in_doubt > 0 {
@@ -346,7 +345,7 @@ fn lost(map: &ClusterMap, Loss { volume, segments, in_doubt, gone }: &Loss) -> V
             "volume {volume}: acknowledged writes in {in_doubt} of its {segments} segments may be on failed disks only"
         );
         let next = format!(
-            "{take_back}; if the disks cannot be brought back, `holdfast volume salvage {volume}` resumes I/O without \
+            "{TAKE_BACK}; if the disks cannot be brought back, `holdfast volume salvage {volume}` resumes I/O without \
              those writes"
         );
         found.push(Problem::new(Code::WritesInDoubt, subject(), what).advice(next));
@@ -356,9 +355,9 @@ fn lost(map: &ClusterMap, Loss { volume, segments, in_doubt, gone }: &Loss) -> V
         let what = format!("volume {volume}: {gone} of its {segments} segments have no in-sync copy left");
         let id = map.volumes.values().find(|it| it.name == *volume).map(|it| it.id);
         let next = match id.and_then(|id| awaited_copies_advice(map, id)) {
-            Some(advice) => format!("{take_back}; {advice}"),
+            Some(advice) => format!("{TAKE_BACK}; {advice}"),
             None => format!(
-                "{take_back}; if the disks cannot be brought back, `holdfast volume salvage {volume}` gives up these \
+                "{TAKE_BACK}; if the disks cannot be brought back, `holdfast volume salvage {volume}` gives up these \
                  segments and keeps the others; then restore what was lost from a backup"
             ),
         };

@@ -1,19 +1,15 @@
 //! Reports the boots that nobody asked for. They share one alarm, which is sent again for each later boot
-//! (docs/design/alarms.md#unplanned-boots). A wall clock can hide only the boots of format 54, which the map does not number.
+//! (docs/design/alarms.md#unplanned-boots). The map numbers them, so no wall clock can hide one.
 
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 use core::cmp::Reverse;
-use holdfast_alarm::{Alarm, Code, Problem, Subject};
+use holdfast_alarm::{Code, Problem, Subject};
 use holdfast_cluster::{BootCause, ClusterMap, UnixSeconds, UnplannedBoot};
 use holdfast_types::text::name_some;
 
 /// Time for which the first boot waits, so that it shares the message about its dead host. It counts from the boot,
 /// because a hold time would begin anew with each leader.
 const HOLD_SECONDS: u64 = 15;
-/// Time for which a boot of format 54 is reported. It outlasts several changes of the leader.
-const REPORTED_SECONDS: u64 = 600;
-/// Time for a start to reach the map. A message may lack a start that is dated this long before it.
-const COMMIT_SECONDS: u64 = 2;
 /// Maximum length of each list of names.
 const MAX_NAMES: usize = 50;
 
@@ -21,15 +17,14 @@ const MAX_NAMES: usize = 50;
 struct Listed {
     name: String,
     boot: UnplannedBoot,
-    /// `None` in format 54.
-    number: Option<u32>,
+    number: u32,
 }
 
 /// Returns the content of the alarm that names the VMs which a failure has restarted recently, the latest first.
 ///
 /// It is not among the cluster's [problems](crate::problems), because nothing is wrong any more.
 pub fn restart_report(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
-    let mut boots = recent_boots(map, now);
+    let mut boots = recent_boots(map);
     // A crash loop has its own alarm.
     boots.retain(|it| it.boot.cause != BootCause::CrashLoop);
     boots.sort_by_key(|it| Reverse((it.number, it.boot.at)));
@@ -41,8 +36,7 @@ pub fn restart_report(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
     }
 
     // An alarm is sent again when its count rises.
-    let numbers = boots.iter().filter_map(|it| Some(it.number? as usize));
-    let count = numbers.fold(count_by_dates(&boots, alarm, now), usize::max);
+    let count = boots.first()?.number as usize;
 
     // Keep the text that was sent. Each update of an alarm delays the next one, which may carry news.
     if let Some(alarm) = alarm.filter(|alarm| alarm.was_sent() && count <= alarm.affected as usize) {
@@ -56,39 +50,16 @@ pub fn restart_report(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
     Some(Problem { since_ms: Some(first.as_millis()), ..problem })
 }
 
-fn recent_boots(map: &ClusterMap, now: UnixSeconds) -> Vec<Listed> {
-    let dated = map.real_vms().filter(|vm| !vm.is_boot_recorded).filter_map(|vm| {
-        let boot = vm.current_unplanned_boot().filter(|boot| boot.at.0.abs_diff(now.0) < REPORTED_SECONDS)?;
-        Some(Listed { name: vm.name.clone(), boot, number: None })
-    });
-
+fn recent_boots(map: &ClusterMap) -> Vec<Listed> {
     // The events of a boot have the VM's name at that time, but commands need the current one.
     let numbered = map.recent_boots.iter().map(|(name, recent)| {
         let name = match map.vms.get(&recent.vm).filter(|vm| vm.name != *name) {
             Some(renamed) => format!("{name} (now {})", renamed.name),
             None => name.clone(),
         };
-        Listed { name, boot: recent.boot, number: Some(recent.number) }
+        Listed { name, boot: recent.boot, number: recent.number }
     });
-    dated.chain(numbered).collect()
-}
-
-/// Returns the alarm's count for the boots without a number.
-fn count_by_dates(boots: &[Listed], alarm: Option<&Alarm>, now: UnixSeconds) -> usize {
-    // Count a boot only when a message would be known to have it. An earlier message would have to be repeated.
-    let unnumbered = boots.iter().filter(|it| it.number.is_none()).map(|it| &it.boot);
-    let counted = unnumbered.filter(|boot| boot.at.0 + COMMIT_SECONDS <= now.0);
-
-    // The number of VMs alone does not rise if a VM boots twice, or if an earlier boot has left the list.
-    let outdated = alarm.filter(|alarm| counted.clone().any(|boot| is_news(alarm, boot)));
-    counted.count().max(outdated.map_or(0, |alarm| alarm.affected as usize + 1))
-}
-
-/// Returns true if the operators last heard of the alarm before this boot, and no further message is on its way.
-fn is_news(alarm: &Alarm, boot: &UnplannedBoot) -> bool {
-    let heard = alarm.notified.max(alarm.acknowledged);
-    let awaits_message = alarm.acknowledged_by.is_empty() && (!alarm.was_sent() || alarm.worsened.is_some());
-    !awaits_message && boot.at.0 + COMMIT_SECONDS > heard.0
+    numbered.collect()
 }
 
 fn describe(map: &ClusterMap, boots: &[Listed], cause: BootCause, words: &str) -> Option<String> {
@@ -115,7 +86,7 @@ mod tests {
 
     /// Plays boots, as `(second, name, cause)`. Returns the second of each message about new alarms, and the VMs in it.
     fn messages(boots: &[(u64, &str, BootCause)], is_host_down: bool) -> Vec<String> {
-        play(boots, is_host_down, Format::FIRST, u64::MAX, UnixSeconds)
+        play(boots, is_host_down, Format::KNOWN, u64::MAX, UnixSeconds)
     }
 
     /// Lets a VM start after a failure.
@@ -216,14 +187,6 @@ mod tests {
     fn leaders_that_change_every_few_seconds_send_each_boot_in_time() {
         let boots = [(10, "shop", Crash), (50, "ledger", HostFailure)];
         assert_eq!(play(&boots, false, Format::V0_2, 7, UnixSeconds), ["35: shop", "95: ledger shop"]);
-    }
-
-    #[test]
-    fn a_boot_just_before_the_confirmation_of_the_upgrade_is_reported() {
-        let mut map = ClusterMap { format: Format::FIRST, ..ClusterMap::default() };
-        boot(&mut map, "shop", Crash, UnixSeconds(10));
-        map.format = Format::V0_2;
-        assert!(restart_report(&map, UnixSeconds(30)).is_some());
     }
 
     #[test]

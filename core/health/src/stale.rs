@@ -1,11 +1,11 @@
 //! The problem of volumes whose reachable copies are stale, and the losses of a salvage.
 
-use crate::disk_problems::take_back;
+use crate::disk_problems::TAKE_BACK;
 use crate::segments::name_list;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, Problem, Subject};
-use holdfast_cluster::{ClusterMap, Format, Mixing, StaleVolume, Volume, losses, segments_to_salvage};
+use holdfast_cluster::{ClusterMap, Mixing, StaleVolume, Volume, losses, segments_to_salvage};
 use holdfast_types::text::name_some;
 use holdfast_types::{HostId, Size, SnapshotId, SnapshotNumber, VolumeId};
 
@@ -39,7 +39,7 @@ pub(crate) fn stale_problem(map: &ClusterMap, stale: &StaleVolumes) -> Option<Pr
         format!(
             "the copies on {has} are lost; {}; otherwise restore from a backup, or continue without those writes: run \
              {salvage}",
-            take_back(map)
+            TAKE_BACK
         )
     } else {
         let steps = Vec::from_iter(current.iter().map(give_up)).join(", ");
@@ -238,7 +238,7 @@ pub fn lost_disk_losses(map: &ClusterMap, volumes: &BTreeSet<VolumeId>) -> Vec<S
         ));
     }
     if !affected.is_empty() {
-        sentences.push(format!("A salvage gives up the copies on lost disks for good; {}.", take_back(map)));
+        sentences.push(format!("A salvage gives up the copies on lost disks for good; {}.", TAKE_BACK));
     }
     sentences
 }
@@ -273,12 +273,6 @@ pub fn gone_losses(map: &ClusterMap, volume: &Volume) -> Vec<String> {
 
     let name = &volume.name;
     let bytes = Size(ranges.iter().map(|range| range.end - range.start).sum());
-    if map.format < Format::V0_2 {
-        return Vec::from([format!(
-            "Volume {name} has no copy of {bytes}. Requests to that part keep waiting until you run \
-             `holdfast cluster confirm-upgrade`, and salvage the volume again."
-        )]);
-    }
 
     let mut losses = Vec::from([format!(
         "Volume {name} loses {bytes} for good, also in its snapshots. Reads of that part fail until it is written \
@@ -419,21 +413,12 @@ mod tests {
                         mixed, and the latest snapshots may change.";
         let given_up = "A salvage gives up the copies on lost disks for good; if a failed disk works again, take it back \
                         with `holdfast disk add PATH` on its host.";
-        let unconfirmed = "A salvage gives up the copies on lost disks for good; if a failed disk works again, run \
-                           `holdfast cluster confirm-upgrade`, and then take it back with `holdfast disk add PATH` on its host.";
 
         let cases = [
             ("a quorum is left", Format::V0_2, 1, VolumeId(1), Vec::new()),
             ("one copy is left", Format::V0_2, 2, VolumeId(1), Vec::from([in_doubt, given_up])),
             ("no copy is left", Format::V0_2, 3, VolumeId(1), Vec::from([given_up])),
             ("another volume is salvaged", Format::V0_2, 2, VolumeId(2), Vec::new()),
-            (
-                "the format is not confirmed",
-                Format::FIRST,
-                2,
-                VolumeId(1),
-                Vec::from([in_doubt, unconfirmed]),
-            ),
         ];
         for (name, format, lost_disks, salvaged, expected) in cases {
             let mut map = cluster(format);

@@ -174,7 +174,7 @@ mod tests {
             unconfirmed(&map, &heard.into()).expect("the upgrade is not finished").summary
         };
 
-        assert!(summary(Format::FIRST).ends_with("still runs on n1"));
+        assert!(summary(Format::V0_2).ends_with("still runs on n1"));
         assert!(summary(Format::KNOWN).len() < 200);
     }
 

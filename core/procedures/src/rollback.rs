@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::iter::successors;
 use core::ops::Range;
 use core::task::{Poll, ready};
-use holdfast_cluster::{ClusterMap, Command, Format, ProposeError, SpaceNeed, TaskCommand, TaskId};
+use holdfast_cluster::{ClusterMap, Command, ProposeError, SpaceNeed, TaskCommand, TaskId};
 use holdfast_health::UnhealthySegments;
 use holdfast_types::{Duration, SnapshotId, Time};
 
@@ -97,7 +97,7 @@ impl<E> RollBack<E> {
         let RollbackError::Action(error) = error else { return None };
         // Giving up on a half-written volume costs more than any futile attempt.
         let is_worthwhile = matches!(self.state, State::Overwriting) || (self.may_pass)(error);
-        let is_possible = map.format >= Format::V0_2 && map.rollbacks_by(self.task).next().is_some();
+        let is_possible = map.rollbacks_by(self.task).next().is_some();
 
         let seconds = PAUSE_SECONDS.get(self.failures).filter(|_| is_worthwhile && is_possible)?;
         Some(Duration::from_secs(*seconds))

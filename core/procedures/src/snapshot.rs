@@ -8,15 +8,14 @@ use crate::fencing::Fences;
 use crate::running::RETRY_DELAY;
 use crate::{Context, Procedure, Reply};
 use alloc::vec::Vec;
-use core::convert::Infallible;
 use core::task::{Poll, ready};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, FenceTarget, Format, NewSnapshot, ProposeError,
+    ClusterMap, Command, CommandError, CommandResult, FenceTarget, NewSnapshot, ProposeError,
     SnapshotCommand, Subject, UnixSeconds, VmRun,
 };
 use holdfast_director::protection::{HOLD_LIMIT, time_limit};
 use holdfast_health::UnhealthySegments;
-use holdfast_types::{Duration, HostId, ProcessId, SnapshotId, Time, VolumeId};
+use holdfast_types::{Duration, HostId, ProcessId, SnapshotId, Time};
 
 /// Time to wait for another snapshot of the same volume, or for a further segment to accept writes.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -143,9 +142,7 @@ impl Boundaries {
         if is_finished {
             return Poll::Ready(Ok(()));
         }
-        if cx.map.format >= Format::V0_2 {
             self.report_progress(cx);
-        }
         Poll::Pending
     }
 
@@ -207,9 +204,9 @@ impl TakeSnapshot {
             Some((SnapshotId { volume, number: snapshot.number }, snapshot.progress))
         }));
         let is_pending = !pending.is_empty();
-        // A live proposer would have reported meanwhile, which it cannot before format 55.
+        // A live proposer would have reported meanwhile.
         let is_abandoned =
-            *self.obstacles.get_or_insert(pending.clone()) == pending && map.format >= Format::V0_2;
+            *self.obstacles.get_or_insert(pending.clone()) == pending;
         if self.may_wait(now) && (is_stalled || is_pending) {
             Ok(State::Checking { at: now + RETRY_DELAY })
         } else if is_stalled {
@@ -318,41 +315,6 @@ impl Procedure for TakeSnapshot {
                 }
             };
         })
-    }
-}
-
-/// Logs the last boundary of a salvaged volume again. The remaining copy may have missed it, and would then never
-/// serve the snapshot or its clones.
-pub struct RestoreBoundary {
-    volume: VolumeId,
-    fencing: Option<(SnapshotId, Fences)>,
-}
-
-impl RestoreBoundary {
-    pub fn new(volume: VolumeId) -> Self {
-        Self { volume, fencing: None }
-    }
-}
-
-impl Procedure for RestoreBoundary {
-    type Action = Infallible;
-    type Outcome = ();
-
-    fn advance(&mut self, cx: &mut Context<'_, Infallible>) -> Poll<()> {
-        if self.fencing.is_none() {
-            let map = ready!(cx.newest_map());
-            let volume = self.volume;
-            let last = map
-                .lineages
-                .get(&volume)
-                .and_then(|lineage| lineage.snapshots.iter().rfind(|s| !s.is_pending));
-            let id = last.map(|snapshot| SnapshotId { volume, number: snapshot.number });
-            self.fencing = id.and_then(|id| Some((id, boundary(&map, id)?)));
-        }
-        match &mut self.fencing {
-            Some((id, fences)) if cx.map.snapshot(*id).is_some() => fences.advance(cx),
-            _ => Poll::Ready(()),
-        }
     }
 }
 

@@ -32,7 +32,7 @@ pub const WINDOW: u64 = 1024;
 /// Maximum number of individually fenced sessions per gateway incarnation.
 pub const MAX_FENCED_SESSIONS: usize = 64;
 /// The session of a gateway's notice that only reports `low`. No connection has this number. The notice is a status
-/// request, so an owner of version 0.1 just answers it.
+/// request.
 pub const RETIRE_SESSION: SessionId = SessionId(u64::MAX - 1);
 
 /// A fence in the log.

@@ -25,7 +25,7 @@ pub use message::{
     Body, Envelope, Message, SealState, SegmentOp, SegmentReply, SegmentRequest, SegmentResult,
 };
 pub use owner::{
-    CheckDifference, CheckReport, CheckScope, CopyRole, CopyStatus, DifferenceKind, Owner, OwnerOutput,
+    CheckDifference, CheckReport, CopyRole, CopyStatus, DifferenceKind, Owner, OwnerOutput,
     OwnerStatus, QueuedWork, RecordTimes, ResyncDemand, ResyncShare, ResyncStatus, ResyncUrgency, Verdict,
     WriteTimes, data_reply, status_reply,
 };

@@ -48,7 +48,7 @@ pub use launch::{
 };
 pub use life::{ExitReason, Lifecycle, PauseReason, ProcessInput, RunState, needs_status_query};
 pub use migration::{
-    CONVERGE_MINUTES, MemoryTransfer, MigrationSide, StreamEnd, capabilities, downtime_limit_ms, parameters,
+    CONVERGE_MINUTES, MemoryTransfer, MigrationSide, without_description, capabilities, downtime_limit_ms, parameters,
 };
 pub use qmp::{CommandId, MAX_LINE_BYTES, Qmp, QmpOutput, QmpProtocolError, QmpRefusal, Version};
 pub use secure_boot::{SecureBootError, set_secure_boot};

@@ -44,20 +44,10 @@ pub fn capabilities(end: MigrationSide) -> Value {
     json!({ "capabilities": common.iter().chain(own).map(one).chain([no_answer]).collect::<Vec<_>>() })
 }
 
-/// The end of the stream. A target that expects a description also accepts a stream without one, but not vice versa.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StreamEnd {
-    /// The guest's state is last, so the target can finish only if the source has written everything.
-    State,
-    /// A description of the devices follows, as in version 0.1. The target does not need it.
-    Description,
-}
-
-impl StreamEnd {
-    /// Returns the arguments of `qom-set`.
-    pub fn property(self) -> Value {
-        json!({ "path": "/machine", "property": "suppress-vmdesc", "value": self == Self::State })
-    }
+/// Returns the arguments of `qom-set` that end the stream with the guest's state, instead of a description of the devices.
+/// The target can then finish only if the source has written everything.
+pub fn without_description() -> Value {
+    json!({ "path": "/machine", "property": "suppress-vmdesc", "value": true })
 }
 
 /// Returns the arguments of `migrate-set-parameters` for the source. `None` selects a new migration's downtime limit.

@@ -17,8 +17,6 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-/// The format of version 0.2, which gives every object an ID.
-const FIRST_FORMAT: u64 = 55;
 /// Number of attempts that may end with a host's failure.
 const MAX_INTERRUPTIONS: usize = 3;
 
@@ -32,7 +30,6 @@ pub async fn create(
     planned: &Value,
     body: Map<String, Value>,
 ) -> Result<Value> {
-    check_format(session).await?;
     let record = record_of(session, kind, planned);
     if !IN_PROGRESS.lock().expect("no holder panics").insert(record.clone()) {
         return Err(Error::new(format!("another resource creates the same {}", kind.name))
@@ -142,17 +139,6 @@ fn taken(kind: &Kind, object: &Value) -> Error {
         "change the resource; or, if nothing else manages the object, take it over with `tofu import holdfast_{}.NAME {id}`",
         kind.name
     ))
-}
-
-/// Refuses a cluster that would create an object without an ID, which no state could record.
-async fn check_format(session: &Session<'_>) -> Result<()> {
-    match session.get("/v1/cluster/upgrade").await {
-        Ok(upgrade) if upgrade["format"].as_u64() >= Some(FIRST_FORMAT) => Ok(()),
-        // A role on a tag may not ask. It can create only VMs, which have always had IDs.
-        Err(error) if error.kind == ErrorKind::Forbidden => Ok(()),
-        Err(error) if error.kind != ErrorKind::NotFound => Err(error),
-        _ => Err(objects::too_old()),
-    }
 }
 
 /// Sends the request with one key. Returns the object, and true if an earlier request has created it. Returns `None`

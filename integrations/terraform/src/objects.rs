@@ -18,11 +18,6 @@ pub fn path_of(kind: &Kind, object: &Value) -> String {
     format!("{}/{prefix}{}", kind.path, escaped(&object["id"]))
 }
 
-pub fn too_old() -> Error {
-    Error::new("the cluster does not know objects by their IDs yet")
-        .hint("upgrade all hosts to version 0.2 or later, and run `holdfast cluster confirm-upgrade`")
-}
-
 /// Returns the object at a path, or `None` if the token sees none there.
 pub async fn find(session: &Session<'_>, path: &str) -> Result<Option<Value>> {
     match session.get(path).await {
@@ -33,15 +28,7 @@ pub async fn find(session: &Session<'_>, path: &str) -> Result<Option<Value>> {
 
 /// Returns the object with the ID of `known` as the API shows it, or `None` if it is gone.
 pub async fn fetch(session: &Session<'_>, kind: &Kind, known: &Value) -> Result<Option<Value>> {
-    if let Some(object) = find(session, &path_of(kind, known)).await? {
-        return Ok(Some(object));
-    }
-
-    // Version 0.1 gives the same answer for every `id:`. Its list still has the object.
-    let filter = if known["name"].is_null() { "id" } else { "name" };
-    let list = session.get(&format!("{}?{filter}={}", kind.path, escaped(&known[filter]))).await?;
-    let is_it = |object: &Value| object["id"].is_null() || text(&object["id"]) == text(&known["id"]);
-    if items(&list["items"]).iter().any(is_it) { Err(too_old()) } else { Ok(None) }
+    find(session, &path_of(kind, known)).await
 }
 
 /// Works like [`fetch`] for an object that must exist.
@@ -167,9 +154,6 @@ pub async fn plan_deletion(session: &Session<'_>, kind: &'static Kind, prior: &V
 /// Returns the view of the object with this name, or with `id:` and its ID. A grant has only its ID.
 pub async fn look_up(session: &Session<'_>, kind: &Kind, name: &Value) -> Result<Value> {
     let object = session.get(&format!("{}/{}", kind.path, escaped(name))).await?;
-    if object["id"].is_null() {
-        return Err(too_old());
-    }
     view(session, kind, &Value::Null, object).await
 }
 

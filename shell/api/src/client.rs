@@ -77,7 +77,6 @@ struct Encoded {
 /// A successful response.
 pub(crate) struct Answer {
     pub(crate) body: Bytes,
-    pub(crate) has_etag: bool,
 }
 
 impl Encoded {
@@ -280,8 +279,7 @@ impl Client {
     async fn exchange_once(&self, request: Encoded) -> Result<Answer, ApiError> {
         let answer = async {
             let (response, _connection) = self.request(request, None).await?;
-            let has_etag = response.headers().contains_key(header::ETAG);
-            Ok(Answer { body: collect(response.into_body()).await?, has_etag })
+            Ok(Answer { body: collect(response.into_body()).await? })
         };
         timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| {
             ApiError::new(ErrorKind::Unknown, format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))

@@ -161,9 +161,6 @@ pub struct DeclareLost {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeclaredLost {
     /// Sentences on the volumes that lose data, and on the copies that no other host can rebuild.
-    // Version 0.1 answers for a disk with an empty object.
-    #[serde(default)]
-    #[schemars(!default)]
     pub losses: Vec<String>,
 }
 

@@ -1,8 +1,7 @@
 //! Keeps all requests of a command on the objects that it first saw (docs/design/api.md#clients).
 //!
 //! A name can pass to another object while a question is open, or while a command waits. A client with [`Pins`]
-//! therefore reads each named object once, and addresses it by `id:ID` from then on. It keeps the name if the answer
-//! has no `ETag`, because version 0.1 sends none and knows no `id:`. Names in a request's body are not pinned.
+//! therefore reads each named object once, and addresses it by `id:ID` from then on. Names in a request's body are not pinned.
 
 use crate::client::{Client, parse, path_text};
 use crate::endpoint::{Empty, Endpoint, Verb};
@@ -44,7 +43,6 @@ impl Pins {
         let id = match &object["id"] {
             Value::Number(id) => id.to_string(),
             Value::String(id) => id.clone(),
-            // Some objects get their IDs only when the upgrade is confirmed.
             _ => return,
         };
 
@@ -135,8 +133,7 @@ impl Client {
 
         let answer = self.get(path_text(&format!("/v1/{collection}/{{}}"), [sent])).await?;
         if let Some(pins) = &self.pins {
-            let object = if answer.has_etag { parse(&answer.body)? } else { Value::Null };
-            pins.record(collection, text, &object);
+            pins.record(collection, text, &parse(&answer.body)?);
         }
         Ok(answer.body)
     }

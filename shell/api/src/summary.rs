@@ -130,7 +130,7 @@ pub struct VmSummary {
     pub id: u64,
     /// The load; null if the virtual machine is off, or its host has no current measurement.
     pub load: Option<Load>,
-    /// The load of the disks; null in the same cases, and if the host runs version 0.1.
+    /// The load of the disks; null in the same cases.
     #[serde(default)]
     pub disk_load: Option<DiskLoad>,
     /// The state of the backups.

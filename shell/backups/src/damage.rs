@@ -7,7 +7,7 @@ use holdfast_api::ApiError;
 use holdfast_api::backups::TargetReport;
 use holdfast_backup_core::{Backup, Error, ErrorKind, Findings, Reading};
 use holdfast_cluster::{
-    BackupCommand, BackupKey, CheckResult, ClusterMap, Command, Format, MAX_FINDINGS, MAX_VANISHED_BACKUPS,
+    BackupCommand, BackupKey, CheckResult, ClusterMap, Command, MAX_FINDINGS, MAX_VANISHED_BACKUPS,
     PassedBackup, Subject,
 };
 use holdfast_host::tasks::worker;
@@ -294,7 +294,7 @@ impl Repository<'_> {
         let known = map.passed_backup(subject, self.name);
         let is_superseded = known.is_some_and(|known| later.iter().any(|it| it.id.starts_with(&known.id)));
 
-        if map.format >= Format::V0_2 && !is_superseded {
+        if !is_superseded {
             let command =
                 BackupCommand::Passed { target: self.name.into(), id: read.id.clone(), subject, backup };
             // This command is never refused.

@@ -92,7 +92,7 @@ pub fn remove_and_report<T>(
     done: &str,
     remove: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<(), Failure> {
-    // The removal must not depend on the list. Version 0.1 has none, and callers may remove their own access.
+    // The removal must not depend on the list, because callers may remove their own access.
     let list = || context.all_pages(&CREDENTIALS, ()).ok();
     let before = list();
     remove()?;

@@ -84,8 +84,6 @@ impl Context {
         Self { is_dry_run, ..self.clone() }
     }
     /// Reads an object and lets `edit` write it back, again and again until no other change has come between the two.
-    ///
-    /// `revision` returns an empty text for an object of version 0.1, which is written without this check.
     pub fn edit<O, T>(
         &self,
         read: impl Fn() -> Result<O, Failure>,
@@ -95,7 +93,7 @@ impl Context {
         let mut attempts = 1;
         loop {
             let old = read()?;
-            let revision = Some(revision(&old).clone()).filter(|text| !text.is_empty());
+            let revision = Some(revision(&old).clone());
             match edit(&Self { revision, ..self.clone() }, old) {
                 Err(Failure::Api(error)) if error.kind == ErrorKind::Changed && attempts < EDIT_ATTEMPTS => {}
                 result => return result,
@@ -241,7 +239,7 @@ impl Context {
             return Ok(item);
         }
 
-        // Version 0.1 cannot read every kind of object singly.
+        // Some kinds of object have no path of their own.
         let found = self.all_pages(list, ())?.into_iter().find(|item| key(item) == name);
         found.ok_or_else(|| ApiError::not_found(what, name).into())
     }

@@ -296,7 +296,7 @@ impl Host {
 }
 
 fn set_domain(context: &Context, name: &str, failure_domain: String, dry_run: bool) -> Result<(), Failure> {
-    // Nothing moves unless the cluster spreads, and version 0.1 has no dry run for the question.
+    // Nothing moves unless the cluster spreads.
     let spreads = context.ask(&STATUS, ())?.whole.domains.is_some_and(|domains| domains.spread);
     let request = hosts::ChangeHost { failure_domain };
     let done = context.asking(spreads).dry_run(dry_run).send(&CHANGE_HOST, name, &request)?;

@@ -261,6 +261,12 @@ impl Control {
         self.peers.map.clone()
     }
 
+    /// Returns true if this host's map has a format that this build only reads. It proposes nothing else than the next format then.
+    pub fn awaits_served_format(&self) -> bool {
+        let map = self.peers.map.borrow();
+        map.cluster != ClusterId::default() && map.format < Format::OLDEST_SERVED
+    }
+
     /// Returns the leader, as far as this host knows.
     pub fn leader(&self) -> Option<HostId> {
         self.raft.metrics().borrow().current_leader.map(host_id)
@@ -339,6 +345,10 @@ impl Control {
             let bytes = codec::encode(&command).map_or(0, |b| b.len());
             if bytes > MAX_COMMAND_BYTES {
                 return Err(ProposeError::TooLong { bytes, max: MAX_COMMAND_BYTES });
+            }
+
+            if self.awaits_served_format() && !matches!(command, Command::RaiseFormat { .. }) {
+                return Err(ProposeError::Unavailable);
             }
 
             // The leader cannot check this, because an older build does not see the new fields of a command.

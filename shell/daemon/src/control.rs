@@ -167,6 +167,7 @@ fn spawn_watchers(tasks: &mut Tasks, services: &Services) {
 fn spawn_membership_tasks(tasks: &mut Tasks, services: &Services) {
     let Services { shared, findings, .. } = services;
 
+    tasks.spawn(crate::first_format::leave(shared.clone()));
     tasks.spawn(members::follow_map(shared.clone()));
     tasks.spawn(members::refresh_on_unknown_peer(shared.clone()));
     tasks.spawn(raft_group::reconcile(shared.clone()));
@@ -215,6 +216,11 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
         _ => {}
     }
 
+    // Other members would register this host while it serves nothing.
+    while shared.control.awaits_served_format() {
+        tokio::time::sleep(holdfast_host::RETRY_DELAY).await;
+    }
+
     // Propose the start directly and through the other members at once. Only the direct proposal returns.
     let announcement = members::Announcement {
         host: shared.host,
@@ -234,6 +240,8 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
     let storage = async {
         // Give the engine the latest map before opening the disks, because opening needs the cluster ID. With a
         // stale map, the engine would refuse recently created volumes.
+        // A host that has lost its map learns only now that the cluster still has the first format.
+        shared.control.map().wait_for(|map| map.format >= Format::OLDEST_SERVED).await.map(drop)?;
         let map = shared.wait_for_newest_map().await;
         shared.data.input(Input::Map(map.clone()));
         shared.data.input(Input::Started(incarnation));
@@ -353,7 +361,7 @@ async fn first_run(shared: &Shared, bootstrap: &Bootstrap) -> anyhow::Result<()>
 
     // No join token has admitted this host, so its key would count as orphaned.
     let credential = Credential::Host(shared.host);
-    if map.format >= Format::V0_2 && map.creator_of(&credential).is_none() {
+    if map.creator_of(&credential).is_none() {
         let command = AccessCommand::SetCreator { credential, old: None, new: creator.into() };
         shared.propose_until_done(Command::Access(command)).await?;
     }

@@ -8,6 +8,7 @@
 mod control;
 mod dispatch;
 mod files;
+mod first_format;
 mod host_metrics;
 mod listen;
 pub mod recover;

@@ -272,15 +272,9 @@ async fn ask_to_join(
     request: JoinRequest,
 ) -> Result<JoinAnswer, SetupError> {
     let client = Client::without_token(token.address, token.pin);
-    let spent = match client.send(&JOIN, (), &request).await {
-        Err(error) if error.kind == ErrorKind::TokenUsed => error,
-        answer => return answer.map_err(SetupError::Refused),
-    };
-
-    // Version 0.1 refuses a request with a proof as invalid, so the first request has none.
+    // The proof lets this host repeat a request that has spent the token.
     let proof = Some(to_hex(&join_key::prove(key, &token.secret.hash())?));
-    let answer = client.send(&JOIN, (), &JoinRequest { proof, ..request }).await;
-    answer.map_err(|error| SetupError::Refused(if error.kind == ErrorKind::Invalid { spent } else { error }))
+    client.send(&JOIN, (), &JoinRequest { proof, ..request }).await.map_err(SetupError::Refused)
 }
 
 /// Gives a stopped host a new key, and the cluster's current authority, admin token and members. The host keeps its ID

@@ -79,8 +79,7 @@ fn execute<'a, A>(
             reply.with(map)
         }),
         Order::Fence { owner, target, segments, reply } => Box::pin(async move {
-            let format = shared.map().format;
-            reply.with(fences::ask_owner(&shared.peers, format, owner, target, &segments).await)
+            reply.with(fences::ask_owner(&shared.peers, owner, target, &segments).await)
         }),
         Order::Act(action) => act(action),
     }

@@ -81,7 +81,7 @@ pub struct Plugged {
     pub disks: Vec<u8>,
     pub cdroms: Vec<Medium>,
     pub interfaces: Vec<LaunchInterface>,
-    /// The limits that are in effect, by the slots of the disks. Version 0.1 sends `None`.
+    /// The limits that are in effect, by the slots of the disks.
     #[serde(default)]
     pub limits: Option<Vec<(u8, DiskLimits)>>,
 }

@@ -2,7 +2,7 @@
 
 use holdfast_api::imports::ImportVms;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Checkpoint, ClusterMap, Format, ImportRun, Vm, Volume};
+use holdfast_cluster::{Checkpoint, ClusterMap, ImportRun, Vm, Volume};
 
 /// The run that is being prepared, and the unfinished VM that it continues.
 pub(super) struct Continuation<'a> {
@@ -78,8 +78,7 @@ impl<'a> Continuation<'a> {
         Ok(())
     }
 
-    /// Returns the run for the map. Before the upgrade is confirmed, the map refuses a warm one, and others record nothing.
-    pub(super) fn into_run(self) -> Option<ImportRun> {
-        Some(self.run).filter(|run| run.is_warm || self.map.format >= Format::V0_2)
+    pub(crate) fn into_run(self) -> Option<ImportRun> {
+        Some(self.run)
     }
 }

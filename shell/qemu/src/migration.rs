@@ -5,7 +5,7 @@
 
 use crate::monitor::CommandError;
 use crate::process::Process;
-use holdfast_vm::{DiskBus, MemoryTransfer, MigrationSide, StreamEnd, capabilities, parameters};
+use holdfast_vm::{DiskBus, MemoryTransfer, MigrationSide, without_description, capabilities, parameters};
 use serde_json::{Value, json};
 use std::io;
 use tokio::net::{UnixListener, UnixStream};
@@ -23,7 +23,7 @@ impl Process {
     /// Starts an outgoing migration and returns the stream that delivers the memory. The guest runs during
     /// the copy, and then QEMU pauses it and waits for [`Process::switch_over`].
     pub async fn send_memory(&self) -> Result<UnixStream, CommandError> {
-        self.execute("qom-set", StreamEnd::State.property()).await?;
+        self.execute("qom-set", without_description()).await?;
         self.execute("migrate-set-capabilities", capabilities(MigrationSide::Source)).await?;
         self.execute("migrate-set-parameters", parameters(None)).await?;
         let listener = UnixListener::from_std(self.folder().listen(SOCKET)?)?;
@@ -35,8 +35,8 @@ impl Process {
 
     /// Starts an incoming migration and returns the stream to write the memory to. The process must have been
     /// started as a migration target.
-    pub async fn receive_memory(&self, end: StreamEnd) -> Result<UnixStream, CommandError> {
-        self.execute("qom-set", end.property()).await?;
+    pub async fn receive_memory(&self) -> Result<UnixStream, CommandError> {
+        self.execute("qom-set", without_description()).await?;
         self.execute("migrate-set-capabilities", capabilities(MigrationSide::Target)).await?;
         self.execute("migrate-incoming", json!({ "uri": format!("unix:{SOCKET}") })).await?;
         Ok(self.folder().connect(SOCKET).await?)

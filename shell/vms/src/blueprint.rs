@@ -370,9 +370,8 @@ impl Blueprint {
             StartOrder { after, wait_seconds, ready, ready_delay_seconds }
         });
 
-        // A restore must not fail for a limit that the cluster cannot store yet.
         let has_limits =
-            |disk: &&Disk| !disk.limits.is_unlimited() && map.format >= holdfast_cluster::Format::V0_2;
+            |disk: &&Disk| !disk.limits.is_unlimited();
         let disk_limits = self.disks.iter().filter(has_limits).map(|disk| (disk.slot, disk.limits)).collect();
 
         // A copy is a new VM. Before format 56, every VM gets the wide reach anyway.

@@ -8,7 +8,7 @@ use super::{LocalVms, remote};
 use anyhow::{Context, ensure};
 use holdfast_agent::{MigrationState, OutgoingMigration};
 use holdfast_api::tasks::Progress;
-use holdfast_cluster::{ClusterMap, Command, Format, Migration, TaskCommand};
+use holdfast_cluster::{ClusterMap, Command, Migration, TaskCommand};
 use holdfast_data::boot_time;
 use holdfast_events::VmEvent;
 use holdfast_host::procedures::drive;
@@ -20,7 +20,7 @@ use holdfast_procedures::Answer;
 use holdfast_procedures::migration::{Migrated, MigrationAction, MigrationError, SendVm};
 use holdfast_qemu::Process;
 use holdfast_types::{HostId, PeerPath, ProcessId};
-use holdfast_vm::{Event, Lifecycle, MemoryTransfer, PauseReason, StreamEnd};
+use holdfast_vm::{Event, Lifecycle, MemoryTransfer, PauseReason};
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::{Arc, OnceLock};
@@ -46,9 +46,6 @@ pub(super) struct Migrations {
 pub async fn send(shared: &Shared, vms: &LocalVms, migration: &OutgoingMigration) -> Result<(), String> {
     _ = timeout(START_TIMEOUT, wait_for_source_process(shared, vms, migration)).await;
     let process = vms.process(migration.source).ok_or("the VM has no process on this host yet")?;
-    if OutgoingMigration::is_too_early(shared.map().format, &process.state().borrow()) {
-        return Err("the guest is still starting; try again when it runs".into());
-    }
     if let Some(adapter) = migration.outdated_adapter(&shared.map(), &process.launch().interfaces) {
         let mac = holdfast_vm::mac_text(adapter.mac);
         return Err(format!(
@@ -255,8 +252,7 @@ async fn gather(
     }
 
     // QEMU refuses a second attempt.
-    let end = if map.format >= Format::V0_2 { StreamEnd::State } else { StreamEnd::Description };
-    let (memory, link) = tokio::join!(process.receive_memory(end), link_speed(shared));
+    let (memory, link) = tokio::join!(process.receive_memory(), link_speed(shared));
     let memory = memory?.into_std()?;
     let (sender, mut later) = mpsc::channel(1);
     gathering.lock().insert(id, sender);

@@ -92,7 +92,7 @@ impl Control {
     ) -> Result<CommandResult, holdfast_cluster::CommandError> {
         assert!(command.is_allowed_in(self.map.format), "format {} lacks {command:?}", self.map.format);
         let answer = apply(Arc::make_mut(&mut self.map), command);
-        if self.map.format == Format::FIRST {
+        if self.map.format == Format::V0_2 {
             crate::released::assert_step_is_read(&self.map, &answer);
         }
         answer

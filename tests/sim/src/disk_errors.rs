@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::faults::Healing;
 use crate::options::FaultKind;
 use crate::world::World;
-use holdfast_cluster::{Command, DiskCommand, Format};
+use holdfast_cluster::{Command, DiskCommand};
 use holdfast_store::testing::Traces;
 use holdfast_types::{DiskId, Duration};
 
@@ -26,7 +26,7 @@ const MAX_ERRORS: u64 = 3;
 impl World {
     /// Makes random disks fail their requests for a while.
     pub(crate) fn inject_disk_errors(&mut self, lasts: Duration) {
-        if self.control.map.format < Format::V0_2 || self.faults.errors == MAX_ERRORS {
+        if self.faults.errors == MAX_ERRORS {
             return;
         }
         self.faults.errors += 1;

@@ -102,9 +102,9 @@ pub enum FaultKind {
 pub enum FormatPlan {
     /// The newest format from the start, as in a new cluster.
     Newest,
-    /// The first format to the end, as in a cluster whose upgrade nobody has confirmed.
-    First,
-    /// The first format, until an operator confirms the newest amid the faults.
+    /// The previous format to the end, as in a cluster whose upgrade nobody has confirmed.
+    Previous,
+    /// The previous format, until an operator confirms the newest amid the faults.
     Raised,
 }
 
@@ -354,7 +354,7 @@ impl Options {
             one_checksum,
             // No other choice depends on this remainder.
             format: match seed % 11 {
-                0 | 1 => FormatPlan::First,
+                0 | 1 => FormatPlan::Previous,
                 2 | 3 => FormatPlan::Raised,
                 _ => FormatPlan::Newest,
             },

@@ -248,8 +248,8 @@ impl World {
         match output {
             Output::Disk { disk, order } => self.submit_to_disk(host, disk, order),
             Output::Send { to, frame, .. } => {
-                // In the first format, the released version must be able to read every frame.
-                if self.control.map.format == holdfast_cluster::Format::FIRST {
+                // In the previous format, the released version must be able to read every frame.
+                if self.control.map.format == holdfast_cluster::Format::V0_2 {
                     crate::released::assert_frame_is_read(&frame);
                 }
 

@@ -1,25 +1,20 @@
 //! Checks that run continuously: no unexplained errors, one owner per epoch, bounded memory, and no livelock.
 
 use crate::control::OnReply;
-use crate::event::Event;
 use crate::failure::{Checker, Failure};
-use crate::faults::Healing;
 use crate::shards::{ShardCounts, ShardRef};
 use crate::world::World;
-use holdfast_cluster::{Command, DiskCommand, Format};
+use holdfast_cluster::{Command, DiskCommand};
 use holdfast_engine::EngineEvent;
 use holdfast_procedures::disk::AcceptDisk;
 use holdfast_procedures::snapshot::SnapshotError;
 use holdfast_replication::ReplicationEvent;
-use holdfast_store::testing::Cut;
 use holdfast_store::{OpenError, StoreEvent};
 use holdfast_types::{DiskId, Duration, Epoch, HostId, ProcessIncarnation, SegmentKey, Time};
 use std::collections::BTreeMap;
 
 /// Maximum number of events per simulated second. Reaching it indicates a livelock.
 const MAX_EVENTS_PER_SECOND: u64 = 400_000;
-/// Host downtime for repairing a disk that cannot be opened.
-const REPAIR_DOWNTIME: Duration = Duration::from_secs(1);
 /// Bytes by which the memory check lets an owner or a store exceed its configured limits. This allows for one
 /// burst of records.
 const SLACK_BYTES: usize = 4 << 20;
@@ -240,12 +235,6 @@ impl World {
         }
         if self.faults.declared_lost.contains(&disk) && matches!(error, OpenError::Io(_)) {
             self.note(|| format!("host {host} cannot open disk {disk}: {error}"));
-            if self.control.map.format >= Format::V0_2 {
-                return Ok(());
-            }
-            // Simulate an operator who replaces the cable and restarts the host.
-            self.crash(host, Cut::KeepAll);
-            self.queue.after(REPAIR_DOWNTIME, Event::Heal(Healing::Start(host)));
             return Ok(());
         }
         Err(Failure::new(Checker::NoError, format!("host {host} refuses disk {disk}: {error}")))

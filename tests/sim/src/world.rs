@@ -175,8 +175,9 @@ impl World {
             let admitted = NewHost { name, address, key: KeyHash::default() };
             let is_tie_breaker = n > self.options.data_hosts();
             commands.extend(admission(host, admitted, is_tie_breaker));
-            if n == 1 && self.options.format == FormatPlan::Newest {
-                commands.push(Command::RaiseFormat { to: Format::KNOWN });
+            if n == 1 {
+                let is_newest = self.options.format == FormatPlan::Newest;
+                commands.push(Command::RaiseFormat { to: if is_newest { Format::KNOWN } else { Format::V0_2 } });
             }
 
             let mut disks = BTreeMap::new();

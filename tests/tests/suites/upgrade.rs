@@ -1,6 +1,6 @@
 //! Tests a rolling upgrade with planned stops. A concurrent writer must see no errors.
 //!
-//! The earlier build must support [`Format::FIRST`]. It may have the same format as this build, or be this build.
+//! The earlier build must support [`Format::OLDEST_SERVED`]. It may have the same format as this build, or be this build.
 
 use holdfast_cluster::{ClusterMap, Format};
 use holdfast_consensus::StoppedControl;
@@ -147,11 +147,6 @@ fn check_confirmation_is_pending(cluster: &Cluster, not_upgraded: &BTreeSet<usiz
 
 /// Confirms the upgrade, and checks that a command of the new format works only afterwards.
 fn confirm_upgrade(cluster: &Cluster, earlier_format: Format) {
-    if earlier_format < Format::V0_2 {
-        let said = cluster.refused(1, CLONE);
-        assert!(said.contains("holdfast cluster confirm-upgrade"), "{said}");
-    }
-
     assert_eq!(cluster.json(1, CONFIRM)["state"], "confirmed");
     cluster.cli(1, CLONE);
     until("every host has the whole log", LIMIT, || {

@@ -21,7 +21,7 @@ use tempfile::TempDir;
 /// The real hosts of one process share an address, so only one runs at a time.
 static ADDRESS: Mutex<()> = Mutex::new(());
 
-/// The answer when the command looks up an object that is not recorded. Version 0.1 gives it for most kinds.
+/// The answer when the command looks up an object that is not recorded.
 const NO_SUCH_PATH: &str =
     r#"404 {"type":"","title":"","status":404,"kind":"not-found","detail":"no such path"}"#;
 

@@ -11,7 +11,7 @@ use crate::Action;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use holdfast_cluster::{
-    ClusterMap, Format, ShutdownCommand, ShutdownMemory, ShutdownOrder, ShutdownPhase, ShutdownReport,
+    ClusterMap, ShutdownCommand, ShutdownMemory, ShutdownOrder, ShutdownPhase, ShutdownReport,
     VmExitKind, VmRun,
 };
 use holdfast_types::{Duration, HostId, ProcessId, Time, UnixSeconds, VmId, VolumeId};
@@ -180,7 +180,7 @@ impl Participant {
     /// Returns the command that marks the guests that were asked, until the map has them. The requests themselves cannot
     /// wait for a majority.
     fn report_requests(&self, facts: &Facts<'_>) -> Option<ShutdownCommand> {
-        if self.asked.is_empty() || !facts.has_majority || facts.map.format < Format::V0_2 {
+        if self.asked.is_empty() || !facts.has_majority {
             return None;
         }
 

@@ -5,7 +5,7 @@ use crate::fit::{Demand, check_fit};
 use crate::new_vm::{self, FirstBoot};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, DesiredState, DiskBus, DiskContent, Format, ImageKind, ImportOrigin,
+    ClusterMap, Command, CommandError, DesiredState, DiskBus, DiskContent, ImageKind, ImportOrigin,
     ImportRun, Interface, Labels, NewDisk, NewTask, NewVm, TaskCommand, TaskId, Template, TemplatePart,
     UnixSeconds, VmCommand, VmSettings, VmSettingsPatch, VmSpec, check_boots, check_hard_disk,
 };
@@ -143,7 +143,7 @@ pub fn create(map: &ClusterMap, request: &Creation, origins: &[SnapshotId]) -> R
     if request.must_fit() {
         check_fit(map, Demand::New(&new), request.now)?;
         new.checked_after = Some(map.last_vm);
-        new.checked_memory = (map.format >= Format::V0_2).then(|| map.wanted_memory());
+        new.checked_memory = Some(map.wanted_memory());
     }
 
     Ok(match request.owner {

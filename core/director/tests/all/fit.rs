@@ -152,17 +152,15 @@ fn new_settings_must_keep_the_failover_capacity() {
 }
 
 #[test]
-fn a_failover_leaves_added_memory_pending_once_the_format_allows_it() {
-    for (format, expected) in [(Format::FIRST, "a|bc|de"), (Format::V0_2, "|bc|ade")] {
-        let mut rig = Rig::new("a|bc|de", "");
-        rig.map.format = format;
-        rig.resize('a', 800);
-        rig.dead = vec![1];
-        assert_eq!((rig.run(60).as_str(), rig.memory('a')), (expected, (190, Some(800))));
+fn a_failover_leaves_added_memory_pending() {
+    let mut rig = Rig::new("a|bc|de", "");
+    rig.map.format = Format::V0_2;
+    rig.resize('a', 800);
+    rig.dead = vec![1];
+    assert_eq!((rig.run(60).as_str(), rig.memory('a')), ("|bc|ade", (190, Some(800))));
 
-        let obstacle = HostIndex::new(&rig.map).obstacle_to_failover(rig.vm('a'), CLOCK);
-        assert_eq!(obstacle.is_some_and(|why| why.contains("memory")), format == Format::FIRST);
-    }
+    let obstacle = HostIndex::new(&rig.map).obstacle_to_failover(rig.vm('a'), CLOCK);
+    assert!(!obstacle.is_some_and(|why| why.contains("memory")));
 }
 
 #[test]
@@ -253,7 +251,7 @@ fn with_pending_vm(format: Format) -> Rig {
 
 #[test]
 fn a_pending_vm_does_not_get_the_room_of_a_vm_that_has_failed() {
-    for format in [Format::FIRST, Format::V0_2] {
+    for format in [Format::V0_2, Format::KNOWN] {
         for (ending, crashes) in [(VmExitKind::Lost, 0), (VmExitKind::Crashed, 1), (VmExitKind::Crashed, 5)] {
             let mut rig = with_pending_vm(format);
             rig.end('b', ending);

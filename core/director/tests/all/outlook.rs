@@ -131,7 +131,7 @@ fn a_guest_that_was_asked_to_shut_down_holds_its_group_until_a_start_cancels_tha
         request(&mut rig);
         let refusal = |rig: &Rig| HostIndex::new(&rig.map).migration_target(rig.vm('b')).err();
         assert_says(refusal(&rig), expected.and(Some("with a, which cannot migrate")));
-        assert_says(outlook::cancelled_by_start(&rig.map, rig.vm('a')), expected);
+        assert_says(outlook::cancelled_by_start(rig.vm('a')), expected);
 
         rig.want('a', DesiredState::Running);
         assert_eq!(refusal(&rig), None);

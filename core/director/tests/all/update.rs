@@ -282,7 +282,7 @@ fn an_update_gives_its_host_to_a_failover_unless_that_host_installs_or_reboots()
 
 #[test]
 fn an_update_gives_its_host_to_a_failover_after_a_refused_reboot() {
-    for format in [Format::FIRST, Format::V0_2] {
+    for format in [Format::V0_2, Format::KNOWN] {
         let mut site = Site::new("|abcd|efgh", UpdateTerms::default());
         site.rig.map.format = format;
         site.reach(Rebooting);
@@ -298,7 +298,7 @@ fn an_update_gives_its_host_to_a_failover_after_a_refused_reboot() {
 fn an_update_gives_its_host_to_a_failover_once_a_withdrawn_order_has_ended() {
     let sequels: [fn(&mut Site); 3] =
         [|_| (), |site| site.resume(false), |site| site.order(UpdateCommand::Cancel { number: 1 })];
-    for (format, expected) in [(Format::FIRST, "|abcd|efgh"), (Format::V0_2, "abcd||efgh")] {
+    for (format, expected) in [(Format::V0_2, "abcd||efgh"), (Format::KNOWN, "abcd||efgh")] {
         for sequel in sequels {
             let mut site = Site::new("|abcd|efgh", UpdateTerms::default());
             site.rig.map.format = format;

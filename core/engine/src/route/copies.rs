@@ -9,9 +9,9 @@ use crate::timers::TimerKey;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::RangeBounds;
-use holdfast_cluster::{FenceTarget, Format, HostState};
+use holdfast_cluster::{FenceTarget, HostState};
 use holdfast_replication::{
-    CheckScope, Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, SegmentOp, WriteTimes,
+    Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, SegmentOp, WriteTimes,
 };
 use holdfast_store::HintedMap;
 use holdfast_types::{
@@ -330,8 +330,7 @@ impl Engine {
         };
         owned.checks.push(number);
 
-        let scope = if self.map.format >= Format::V0_2 { CheckScope::Listed } else { CheckScope::All };
-        self.with_owner(now, segment, out, |owner, o| owner.start_check(now, pace, scope, o));
+        self.with_owner(now, segment, out, |owner, o| owner.start_check(now, pace, o));
     }
 
     /// Returns true if this shard owns the segment, and its own copy has no extent on the disk.

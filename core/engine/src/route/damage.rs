@@ -3,7 +3,7 @@
 use crate::Engine;
 use crate::io::Outputs;
 use alloc::vec::Vec;
-use holdfast_cluster::{CopyCommand, CopyCondition, CopyReport, Format, SingleCommand};
+use holdfast_cluster::{CopyCommand, CopyCondition, CopyReport, SingleCommand};
 use holdfast_types::{DiskId, Generation, LogPosition, Lsn, ReplicaRef, SegmentInfo, SegmentKey, Time};
 
 impl Engine {
@@ -51,7 +51,7 @@ impl Engine {
             (false, true) => CopyCondition::StaleIncomplete,
             (false, false) => CopyCondition::Stale,
         };
-        let tells_writes = condition == CopyCondition::Stale && self.map.format >= Format::V0_2;
+        let tells_writes = condition == CopyCondition::Stale;
         let last_write = if tells_writes { store.last_write(segment)? } else { Lsn(0) };
         let report = CopyReport { condition, trimmed: state.trim, last: state.last, last_write };
         let is_known = self.map.copy_report(segment.segment, copy.disk) == Some(&report);

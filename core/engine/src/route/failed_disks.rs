@@ -4,7 +4,7 @@ use crate::Engine;
 use crate::io::{Output, Outputs};
 use crate::route::disks::DiskPhase;
 use crate::timers::TimerKey;
-use holdfast_cluster::{Disk, DiskCommand, DiskState, Format, SingleCommand};
+use holdfast_cluster::{Disk, DiskCommand, DiskState, SingleCommand};
 use holdfast_types::{DiskId, Duration, Time};
 
 /// Interval between two attempts to open a failed disk.
@@ -16,13 +16,7 @@ impl Engine {
     pub(super) fn failure_reports(&self) -> impl Iterator<Item = SingleCommand> {
         self.disks.slots.iter().filter(|(_, slot)| slot.store.has_failed()).filter_map(|(id, slot)| {
             let disk = self.map.disks.get(id).filter(|disk| disk.state != DiskState::Failed)?;
-            let is_news = match slot.phase {
-                // In the cluster's first format, a failure would be final. The disk is therefore left to count as missing.
-                DiskPhase::Refused => self.map.format >= Format::V0_2,
-                // For the same reason, a breached store is left to count as silent.
-                _ if slot.store.is_breached() && self.map.format < Format::V0_2 => false,
-                _ => self.disk_in_use(*id).is_some(),
-            };
+            let is_news = matches!(slot.phase, DiskPhase::Refused) || self.disk_in_use(*id).is_some();
             is_news.then_some(SingleCommand::Disk(DiskCommand::Failed {
                 disk: *id,
                 incarnation: disk.incarnation,

@@ -13,7 +13,7 @@ use holdfast_types::{
 
 /// Returns the version that the disks of a cluster in this format get.
 pub(super) fn disk_version(format: Format) -> u16 {
-    if format >= Format::V0_2 { format::VERSION_0_2 } else { format::FIRST_VERSION }
+    if format >= Format::OLDEST_SERVED { format::VERSION_0_2 } else { format::FIRST_VERSION }
 }
 
 /// Returns the first format whose builds all decode the message.
@@ -52,8 +52,7 @@ fn body_format(body: &Body) -> Format {
         | Body::ReserveSpace { wanted: WantedSpace::Extent(..) | WantedSpace::Versions { .. }, .. }
         | Body::Finish { .. }
         | Body::FinishReply
-        | Body::Release { .. } => Format::FIRST,
-        Body::ListExtents { .. } | Body::ExtentsReply { .. } => Format::V0_2,
+        | Body::Release { .. } | Body::ListExtents { .. } | Body::ExtentsReply { .. } => Format::OLDEST_SERVED,
         Body::Refused { reason } => refusal_format(reason),
         Body::ReserveSpaceReply { refusal, .. } => latest(refusal.iter().map(refusal_format)),
         Body::DigestReply { blocks, .. } => latest(blocks.iter().map(|block| content_format(&block.content))),
@@ -72,14 +71,14 @@ fn latest(formats: impl Iterator<Item = Format>) -> Format {
 fn record_format(record: &Record) -> Format {
     match record.body {
         RecordBody::Start | RecordBody::Write(..) | RecordBody::Zero(..) | RecordBody::Fence { .. } => {
-            Format::FIRST
+            Format::OLDEST_SERVED
         }
     }
 }
 
 fn content_format(content: &BlockContent) -> Format {
     match content {
-        BlockContent::Absent | BlockContent::Good(..) | BlockContent::Bad(..) => Format::FIRST,
+        BlockContent::Absent | BlockContent::Good(..) | BlockContent::Bad(..) => Format::OLDEST_SERVED,
     }
 }
 
@@ -90,7 +89,7 @@ fn refusal_format(refusal: &StoreRefusal) -> Format {
         | StoreRefusal::Unknown
         | StoreRefusal::Later
         | StoreRefusal::Incomplete
-        | StoreRefusal::Backlog => Format::FIRST,
+        | StoreRefusal::Backlog => Format::OLDEST_SERVED,
     }
 }
 
@@ -101,8 +100,7 @@ fn op_format(op: &SegmentOp) -> Format {
         | SegmentOp::Zero { .. }
         | SegmentOp::CompareAndWrite { .. }
         | SegmentOp::Status { .. }
-        | SegmentOp::Rewrite { .. } => Format::FIRST,
-        SegmentOp::Unwrite { .. } => Format::V0_2,
+        | SegmentOp::Rewrite { .. } | SegmentOp::Unwrite { .. } => Format::OLDEST_SERVED,
     }
 }
 
@@ -123,7 +121,7 @@ fn result_format(result: &SegmentResult) -> Format {
         | SegmentResult::NotOwner
         | SegmentResult::Busy
         | SegmentResult::Fenced
-        | SegmentResult::Superseded { .. } => Format::FIRST,
+        | SegmentResult::Superseded { .. } => Format::OLDEST_SERVED,
     }
 }
 
@@ -138,7 +136,7 @@ fn snapshot_op_format(op: &SnapshotOp) -> Format {
         | SnapshotOp::List { .. }
         | SnapshotOp::Missing { .. }
         | SnapshotOp::Fetch { .. }
-        | SnapshotOp::Install { .. } => Format::FIRST,
+        | SnapshotOp::Install { .. } => Format::OLDEST_SERVED,
     }
 }
 
@@ -152,7 +150,7 @@ fn snapshot_answer_format(answer: &SnapshotAnswer) -> Format {
         | SnapshotAnswer::Listed { .. }
         | SnapshotAnswer::Versions { .. }
         | SnapshotAnswer::Installed
-        | SnapshotAnswer::Damaged(..) => Format::FIRST,
+        | SnapshotAnswer::Damaged(..) => Format::OLDEST_SERVED,
         SnapshotAnswer::Refused(refusal) => refusal_format(refusal),
     }
 }

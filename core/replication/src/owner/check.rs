@@ -211,15 +211,6 @@ impl CheckReport {
     }
 }
 
-/// The extents that a check compares.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CheckScope {
-    /// The extents that at least one copy lists.
-    Listed,
-    /// All extents, because a copy of version 0.1 cannot list its extents.
-    All,
-}
-
 /// State of a check in progress.
 #[derive(Debug)]
 pub(crate) struct Check {
@@ -276,7 +267,7 @@ impl Check {
 impl Owner {
     /// Starts to compare the extents on all copies of the in-sync set S. `pace` is the minimum pause between
     /// extents. If a check is already running, it continues with the shorter of the two pauses.
-    pub fn start_check(&mut self, now: Time, pace: Duration, scope: CheckScope, out: &mut Vec<OwnerOutput>) {
+    pub fn start_check(&mut self, now: Time, pace: Duration, out: &mut Vec<OwnerOutput>) {
         if let Some(check) = &mut self.check {
             check.pace = Duration(check.pace.0.min(pace.0));
             return;
@@ -286,15 +277,10 @@ impl Owner {
         }
 
         let copies: BTreeSet<ReplicaRef> = self.set.iter().copied().collect();
-        let mut remaining: BTreeSet<ExtentIndex> = match scope {
-            CheckScope::Listed => BTreeSet::new(),
-            CheckScope::All => (0..=DISCARD_EXTENT.0).map(ExtentIndex).collect(),
-        };
-
         self.check = Some(Check {
-            extent: remaining.pop_first(),
-            remaining,
-            is_empty: scope == CheckScope::Listed,
+            extent: None,
+            remaining: BTreeSet::new(),
+            is_empty: true,
             copies,
             asked: BTreeMap::new(),
             replies: BTreeMap::new(),

@@ -48,7 +48,7 @@ use crate::message::{Body, Envelope, SegmentReply, SegmentRequest};
 use activation::{Activation, Phase};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-pub use check::{CheckDifference, CheckReport, CheckScope, DifferenceKind, Verdict};
+pub use check::{CheckDifference, CheckReport, DifferenceKind, Verdict};
 use copy::Copy;
 use holdfast_types::{
     ActiveConfig, DequeMap, Epoch, GatewayId, HostId, Lsn, ProcessIncarnation, ReplicaRef, SegmentCommand,

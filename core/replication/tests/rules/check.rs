@@ -2,15 +2,20 @@
 
 use crate::script::*;
 use holdfast_checksum::block_checksum;
-use holdfast_replication::{Body, CheckScope, Owner, OwnerOutput, ReplicationEvent, Verdict};
+use holdfast_replication::{Body, Owner, OwnerOutput, ReplicationEvent, Verdict};
 use holdfast_types::*;
 
 const PACE: Duration = Duration::from_millis(50);
 
-fn start(script: &mut Script, pace: Duration) {
-    script.call(|o: &mut Owner, now: Time, out: &mut Vec<OwnerOutput>| {
-        o.start_check(now, pace, CheckScope::All, out)
-    });
+/// Starts a check for which every copy lists all extents.
+pub fn start(script: &mut Script, pace: Duration) {
+    script.call(|o: &mut Owner, now: Time, out: &mut Vec<OwnerOutput>| o.start_check(now, pace, out));
+    for host in Vec::from_iter(script.fakes.keys().copied()) {
+        if let Some(&Body::ListExtents { number }) = script.fakes[&host].received.last() {
+            let extents = (0..=holdfast_types::DISCARD_EXTENT.0).map(ExtentIndex).collect();
+            script.reply_from(host, Body::ExtentsReply { number, extents });
+        }
+    }
 }
 
 /// Returns the number of the last digest request for `extent` that a copy received, if any.
@@ -39,7 +44,7 @@ fn answer_with(script: &mut Script, extent: u32, blocks: impl Fn(u16) -> Vec<Blo
 #[test]
 fn a_check_compares_every_extent_that_any_copy_lists_and_no_other() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
-    script.call(|owner, now, out| owner.start_check(now, Duration::ZERO, CheckScope::Listed, out));
+    script.call(|owner, now, out| owner.start_check(now, Duration::ZERO, out));
     for (host, extents) in [(1, vec![7]), (2, vec![]), (3, vec![7, 900])] {
         let Some(&Body::ListExtents { number }) = script.fakes[&host].received.last() else {
             panic!("{host}")
@@ -336,7 +341,7 @@ fn check_version(held: &mut [Held]) -> Verdict {
     script.request(request);
 
     // The copies have one extent, in which they agree.
-    script.call(|owner, now, out| owner.start_check(now, Duration::ZERO, CheckScope::Listed, out));
+    script.call(|owner, now, out| owner.start_check(now, Duration::ZERO, out));
     while script.checks.is_empty() {
         for (host, held) in hosts.iter().zip(&mut *held) {
             let received = std::mem::take(&mut script.fakes.get_mut(host).expect("it is a member").received);

@@ -544,7 +544,7 @@ fn a_sessions_fence_or_a_check_skips_the_queue_but_a_gateways_fence_does_not() {
     assert!(rig.owner.uses_turn());
 
     let mut rig = Rig::queued(3, &[]);
-    rig.owner.start_check(rig.now, ms(0), CheckScope::Listed, &mut Vec::new());
+    rig.owner.start_check(rig.now, ms(0), &mut Vec::new());
     assert!(rig.owner.uses_turn());
 }
 

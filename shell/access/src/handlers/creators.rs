@@ -5,7 +5,7 @@ use holdfast_api::credentials::{
 };
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Creator, Credential, Format, NewCredential, UnixSeconds};
+use holdfast_cluster::{ClusterMap, Creator, Credential, NewCredential, UnixSeconds};
 use holdfast_events::AccessAction;
 use holdfast_host::callers::token_id;
 use holdfast_host::request::routes::no_longer_valid;
@@ -23,7 +23,6 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 /// Creates a credential in the caller's name, and returns a map that includes it.
 pub(super) async fn issue(cx: &Context, new: NewCredential) -> Result<Arc<ClusterMap>, ApiError> {
-    // This also brings the map up to date, whose format decides whether the creator is recorded.
     cx.confirm_caller().await?;
     let map = cx.shared.map();
     cx.propose(new.command(map.format, as_creator(cx, &map)?)).await?;
@@ -56,9 +55,8 @@ async fn adopt_credential(
             .hint("list them with `holdfast credential ls`")
     })?;
 
-    // An unconfirmed upgrade knows no creators. The proposal is then refused with the better hint.
     let adopter = as_creator(&cx, &map)?;
-    if map.format >= Format::V0_2 && !map.may_adopt(&adopter) {
+    if !map.may_adopt(&adopter) {
         let what = format!("{} cannot adopt anything, because their own access is orphaned", adopter.actor);
         return Err(ApiError::new(ErrorKind::Refused, what)
             .hint("run this as root on a host, or ask an admin whose access is not orphaned"));
@@ -122,10 +120,7 @@ fn shown(map: &ClusterMap, credential: &Credential) -> Option<api::Credential> {
         Credential::JoinToken(hash) => {
             map.check_join_token(*hash, unix_seconds(), None).ok()?;
             let id = token_id(&hash.0);
-            match map.format >= Format::V0_2 {
-                true => removable(JOIN_TOKEN_KIND, &id, None),
-                false => entry(JOIN_TOKEN_KIND, &id, None, "holdfast admin-token rotate".into()),
-            }
+            removable(JOIN_TOKEN_KIND, &id, None)
         }
         Credential::ApiToken(name) => removable("api-token", name, Some(map.api_tokens.get(name)?.created)),
         Credential::User(id) => {

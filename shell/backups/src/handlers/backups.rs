@@ -156,7 +156,7 @@ async fn add_backup_target(cx: Context, request: AddBackupTarget) -> Result<NewB
         is_append_only: request.append_only,
         bytes_per_second: request.bytes_per_second.filter(|rate| *rate > 0),
         check_bytes: request.check_bytes.filter(|bytes| *bytes > 0),
-        chunk_bytes: request.chunk_bytes.filter(|_| cx.shared.map().format >= holdfast_cluster::Format::V0_2),
+        chunk_bytes: request.chunk_bytes,
         ..Default::default()
     };
 

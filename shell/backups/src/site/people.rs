@@ -6,7 +6,7 @@
 use super::plan::Planner;
 use super::some_names;
 use holdfast_cluster::{
-    AccessCommand, Command, Creator, Format, Grant, Grantee, NewCredential, People, PeopleCommand, Role, User,
+    AccessCommand, Command, Creator, Grant, Grantee, NewCredential, People, PeopleCommand, Role, User,
 };
 use holdfast_host::unix_seconds;
 use serde::{Deserialize, Serialize};
@@ -46,10 +46,6 @@ impl DescribedPeople {
     /// Plans to require a second factor if the site did. A description never lifts that demand.
     fn plan_login_policy(&self, planner: &mut Planner<'_>) {
         if !self.requires_totp || planner.map.people.requires_totp {
-            return;
-        }
-        if planner.map.format < Format::V0_2 {
-            planner.warn("The site required a second factor. Confirm the upgrade, and run `holdfast login-policy set`.".to_owned());
             return;
         }
         let require = Command::Access(AccessCommand::People(PeopleCommand::RequireTotp(true)));

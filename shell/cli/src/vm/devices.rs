@@ -108,11 +108,7 @@ fn send_change(context: &Context, name: &str, request: &ChangeVm) -> Result<Chan
 
     let lowering = ChangeVm { lower: true, ..request.clone() };
     let plan = context.dry_run(true).send(&CHANGE_VM, name, &lowering)?;
-    // A host with version 0.1 ignores the field.
-    let affected = plan.changed_copies.ok_or_else(|| {
-        ApiError::new(ErrorKind::Refused, "the host's version cannot change copies and settings together")
-            .hint("nothing was changed; use --copies in a command of its own")
-    })?;
+    let affected = plan.changed_copies.unwrap_or_default();
 
     match context.send(&CHANGE_VM, name, request) {
         Err(Failure::Api(refusal)) if refusal.field.as_deref() == Some("lower") => {

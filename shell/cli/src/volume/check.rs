@@ -4,7 +4,6 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::host_names::HostNames;
 use crate::{output, task};
-use holdfast_api::ErrorKind;
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::endpoint::{Empty, Endpoint};
 use holdfast_api::size::show;
@@ -29,12 +28,9 @@ fn report(
     report.ok_or(Failure::NoReport)
 }
 
-/// Checks the segments whose copies differ. A daemon of version 0.1 lacks that request, and checks the whole volume.
+/// Checks the segments whose copies differ.
 pub fn differences(context: &Context, name: &str) -> Result<CheckReport, Failure> {
-    match report(context, &CHECK_DIFFERENCES, name) {
-        Err(Failure::Api(error)) if error.kind == ErrorKind::NotFound => report(context, &CHECK_VOLUME, name),
-        checked => checked,
-    }
+    report(context, &CHECK_DIFFERENCES, name)
 }
 
 /// Runs a check, and shows its findings. Fails if one was not repaired.

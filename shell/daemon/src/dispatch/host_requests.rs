@@ -89,10 +89,6 @@ macro_rules! serve {
 async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
     let Services { shared, vms, disks, findings, witnesses, .. } = services;
     serve! { request:
-        fences::Fence { segment, gateway, session } => {
-            let target = FenceTarget { gateway, session };
-            !fences::fence(&shared.replies.fences, &shared.data, target, vec![segment]).await.is_empty()
-        },
         fences::FenceSegments { target, volume, segments } => {
             fences::fence(&shared.replies.fences, &shared.data, target, segment_keys(volume, &segments)).await
         },

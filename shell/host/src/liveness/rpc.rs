@@ -81,13 +81,16 @@ fn encode_reply(number: [u8; 8], reply: Result<Bytes, NoReply>) -> (Bytes, Bytes
     (number.into_iter().chain(reason).collect(), reply.unwrap_or_default())
 }
 
-/// Interprets a reply. `reason` is the header after the number, which is empty in version 0.1.
+/// The text for a refusal without a reason. Only version 0.1 gives none.
+pub const NO_REASON: &str = "it refused the request";
+
+/// Interprets a reply. `reason` is the header after the number.
 fn decode_reply(reason: &[u8], payload: Bytes) -> Result<Bytes, TransportFault> {
     if !payload.is_empty() {
         return Ok(payload);
     }
     let known = NoReply::ALL.into_iter().find(|known| reason.first() == Some(&(*known as u8)));
-    Err(TransportFault::NoAnswer { why: known.map_or("it refused the request", NoReply::text).into() })
+    Err(TransportFault::NoAnswer { why: known.map_or(NO_REASON, NoReply::text).into() })
 }
 
 /// Client for requests to other hosts. Cheap to clone.

@@ -8,12 +8,11 @@
 use crate::rpc::engine_replies::NEXT_REQUEST_ID;
 use crate::rpc::peers::PeerClient;
 use crate::rpc::{SegmentList, host_requests, segment_list};
-use futures::future::join_all;
-use holdfast_cluster::{FenceTarget, Format};
+use holdfast_cluster::FenceTarget;
 use holdfast_data::DataHandle;
 use holdfast_engine::Input;
 use holdfast_engine::route::fences::REPLY_AFTER;
-use holdfast_types::{GatewayId, HostId, SegmentKey, SessionId, VolumeId};
+use holdfast_types::{HostId, SegmentKey, VolumeId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -23,12 +22,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// Time after which a shard that hangs is left out of the reply.
 const SHARD_TIMEOUT: Duration = Duration::from_nanos(5 * REPLY_AFTER.0);
-/// Number of concurrent requests to a host of version 0.1, which takes one segment in each.
-const SINGLE_FENCES: usize = 32;
-
 host_requests! {
-    /// Asks for a fence in one segment, as version 0.1 does. The reply is true if it is committed.
-    Fence { segment: SegmentKey, gateway: GatewayId, session: SessionId } -> bool;
     /// Asks for a fence in the segments with these indexes. The reply has the indexes of the committed ones.
     FenceSegments { target: FenceTarget, volume: VolumeId, segments: SegmentList } -> Vec<u32>;
 }
@@ -87,7 +81,6 @@ pub async fn fence(
 /// Asks an owner for a fence in segments of one volume. Returns the indexes of those that have committed it.
 pub async fn ask_owner(
     peers: &PeerClient,
-    format: Format,
     owner: HostId,
     target: FenceTarget,
     keys: &[SegmentKey],
@@ -95,29 +88,6 @@ pub async fn ask_owner(
     let Some(first) = keys.first() else { return Vec::new() };
     let segments = segment_list(keys);
 
-    match peers.call_host(owner, &FenceSegments { target, volume: first.segment.volume, segments }).await {
-        Ok(committed) => committed,
-        Err(_) if format < Format::V0_2 => ask_singly(peers, owner, target, keys).await,
-        Err(_) => Vec::new(),
-    }
-}
-
-/// Works like [`ask_owner`] for a host that may run version 0.1.
-async fn ask_singly(peers: &PeerClient, owner: HostId, target: FenceTarget, keys: &[SegmentKey]) -> Vec<u32> {
-    let FenceTarget { gateway, session } = target;
-    let ask = |segment: SegmentKey| async move {
-        let is_committed = peers.call_host(owner, &Fence { segment, gateway, session }).await.ok()?;
-        is_committed.then_some(segment.segment.index)
-    };
-
-    let deadline = Instant::now() + Duration::from_nanos(REPLY_AFTER.0);
-    let mut committed = Vec::new();
-    for chunk in keys.chunks(SINGLE_FENCES) {
-        let answers = join_all(chunk.iter().copied().map(ask)).await;
-        committed.extend(answers.iter().flatten().copied());
-        if answers.contains(&None) || Instant::now() >= deadline {
-            break;
-        }
-    }
-    committed
+    let request = FenceSegments { target, volume: first.segment.volume, segments };
+    peers.call_host(owner, &request).await.unwrap_or_default()
 }

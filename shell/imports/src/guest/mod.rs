@@ -4,9 +4,8 @@
 //! It is therefore treated as hostile. `sandbox.sh` confines it, and there is no weaker fallback.
 
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, CommandError, Format, SpaceNeed, TaskCommand, TaskId};
+use holdfast_cluster::{ClusterMap, SpaceNeed, TaskCommand, TaskId};
 use holdfast_engine::Input;
-use holdfast_host::rejection::rejected;
 use holdfast_host::system::unit::spawn_job;
 use holdfast_host::tasks::worker::{deleted, task_export};
 use holdfast_host::tasks::{TaskFailure, space};
@@ -42,9 +41,6 @@ const TIME_LIMIT: Duration = Duration::from_secs(4 * 3600);
 
 /// Fails unless this host can prepare a guest.
 pub async fn check_host(shared: &Shared, map: &ClusterMap, is_windows: bool) -> Result<(), ApiError> {
-    if map.format < Format::V0_2 {
-        return Err(rejected(CommandError::FormatNotAgreed));
-    }
     let host = map.host_name(shared.host);
     let obstacle = |what: String, step: &str| {
         Err(ApiError::new(ErrorKind::Refused, what).hint(format!("{step}, or import without `prepare`")))

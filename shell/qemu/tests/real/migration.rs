@@ -1,7 +1,7 @@
 //! Tests of live migration between two real QEMU processes.
 
 use super::*;
-use holdfast_vm::{MemoryTransfer, StreamEnd};
+use holdfast_vm::MemoryTransfer;
 use std::io;
 use std::os::fd::AsRawFd;
 use tokio::task::JoinHandle;
@@ -9,13 +9,6 @@ use tokio::task::JoinHandle;
 /// Migrates a running guest up to the switchover point. Returns the source, the target and the task that
 /// forwards the stream.
 async fn migrate_until_switchover(processes: &Processes) -> (Arc<Process>, Arc<Process>, JoinHandle<()>) {
-    migrate_expecting(processes, StreamEnd::State).await
-}
-
-async fn migrate_expecting(
-    processes: &Processes,
-    end: StreamEnd,
-) -> (Arc<Process>, Arc<Process>, JoinHandle<()>) {
     let source = match processes.get(1) {
         Some(adopted) => adopted,
         None => boot(processes, launch(1)).await,
@@ -23,7 +16,7 @@ async fn migrate_expecting(
     reach(&source, Lifecycle::Running).await;
     let target = processes.start(Launch { incoming: true, process: 2, ..launch(1) }).await.unwrap();
     reach(&target, Lifecycle::Paused(PauseReason::Incoming)).await;
-    let into = target.receive_memory(end).await.unwrap();
+    let into = target.receive_memory().await.unwrap();
     let from = source.send_memory().await.unwrap();
     let carry = |mut from: UnixStream, mut into: UnixStream| async move {
         // No answer of the target arrives, as if a daemon had died.
@@ -63,16 +56,6 @@ async fn the_source_stays_paused_if_the_connection_breaks_once_the_target_has_th
     until("the source is done", async || source.migration_progress().await.unwrap() == MemoryTransfer::Done)
         .await;
     reach(&source, Lifecycle::Paused(PauseReason::Outgoing)).await;
-}
-
-#[tokio::test]
-async fn a_target_of_version_0_1_loads_a_stream_without_a_description() {
-    let stage = Fixture::new();
-    let (source, target, _) = migrate_expecting(&stage.processes(), StreamEnd::Description).await;
-    source.switch_over().await.unwrap();
-    reach(&target, Lifecycle::Paused(PauseReason::ByUs)).await;
-    target.resume().await.unwrap();
-    reach(&target, Lifecycle::Running).await;
 }
 
 #[tokio::test]

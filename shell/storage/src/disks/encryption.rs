@@ -60,7 +60,7 @@ pub async fn report(shared: Arc<Shared>, service: Arc<DiskService>) -> anyhow::R
     }
 }
 
-/// Returns the answers of those `hosts` that give one. Version 0.1 gives none.
+/// Returns the answers of those `hosts` that give one.
 pub async fn ask(
     shared: &Shared,
     map: &ClusterMap,

@@ -13,7 +13,7 @@ use holdfast_api::hosts::{DeclareLost, DeclaredLost};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, DEFAULT_POOL, DiskCommand, DiskState, Format, ObjectType,
+    ClusterMap, Command, DEFAULT_POOL, DiskCommand, DiskState, ObjectType,
     SingleCommand,
 };
 use holdfast_events::ClusterAction;
@@ -174,9 +174,6 @@ async fn take_disk_back(
     if is_discarded(shared, known).await {
         return Err(refused(format!("{what}, which is lost, and whose data no volume needs"))
             .hint("it is emptied and used again when this host's daemon restarts"));
-    }
-    if known.is_lost() && shared.map().format < Format::V0_2 {
-        return Err(rejected(CommandError::FormatNotAgreed));
     }
 
     cx.state::<DiskService>()

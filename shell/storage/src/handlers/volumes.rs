@@ -283,9 +283,6 @@ async fn check_volume(cx: Context, name: String) -> Result<Task, ApiError> {
 /// Compares the copies of the segments that `volume resolve` would change.
 async fn check_differences(cx: Context, name: String) -> Result<Task, ApiError> {
     let map = cx.newest_map().await;
-    if map.format < holdfast_cluster::Format::V0_2 {
-        return check_volume(cx, name).await;
-    }
 
     let volume = cx.find_stored_volume(&name)?.id;
     let work = TaskWork::CheckSegments(volume, map.differing_segments(volume).collect());

@@ -74,9 +74,6 @@ async fn add_template(
     // Check first what needs no snapshot, because a snapshot freezes the guest.
     let map = cx.newest_map().await;
     let id = cx.find_vm(&map, vm)?.id;
-    if map.format < Format::V0_2 {
-        return Err(rejected(CommandError::FormatNotAgreed));
-    }
     if map.images.contains_key(&name) {
         return Err(rejected(CommandError::NameTaken { what: ObjectType::Image, name }));
     }

@@ -5,7 +5,7 @@ use crate::snapshots;
 use holdfast_api::backups::LostRange;
 use holdfast_api::volumes::{LossQuery, Losses, SALVAGE_ALL, SALVAGE_VOLUME, Salvaged, VOLUME_LOSSES};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, CommandError, Format, SingleCommand, Subject, VolumeCommand, apply};
+use holdfast_cluster::{ClusterMap, CommandError, SingleCommand, Subject, VolumeCommand, apply};
 use holdfast_events::VolumeAction;
 use holdfast_host::rejection::rejected;
 use holdfast_host::request::{Context, Routes};
@@ -93,9 +93,6 @@ async fn salvage(cx: &Context, map: &ClusterMap, volumes: BTreeSet<VolumeId>) ->
     if !cx.caller().dry_run {
         let on_salvaged = |position: usize| {
             let volume = volumes[position];
-            if map.format < Format::V0_2 {
-                tokio::spawn(snapshots::restore_boundary(cx.shared.clone(), volume.id));
-            }
             cx.audit(VolumeAction::Salvaged { name: volume.name.clone() });
         };
         let commands = volumes.iter().map(|volume| command(volume.id)).collect();
@@ -112,11 +109,9 @@ async fn salvage(cx: &Context, map: &ClusterMap, volumes: BTreeSet<VolumeId>) ->
         if let Some(advice) = holdfast_health::awaited_copies_advice(map, volume.id) {
             done.losses.push(format!("A part of volume {} keeps waiting: {advice}.", volume.name));
         }
-        if map.format >= Format::V0_2 {
             done.lost.extend(
                 map.ranges_without_copy(volume.id).into_iter().map(|range| show(&volume.name, range)),
             );
-        }
 
         let has_stray = map.segments_of(volume.id).any(|info| map.best_stray_copy(info).is_some());
         if has_stray {

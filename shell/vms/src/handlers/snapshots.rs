@@ -13,7 +13,7 @@ use holdfast_api::snapshots::{
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, Format, Holders, LeftOut, NewSnapshot, SingleCommand, SnapshotCommand,
+    ClusterMap, Command, Holders, LeftOut, NewSnapshot, SingleCommand, SnapshotCommand,
     Subject,
 };
 use holdfast_director::delegation::check_snapshot;
@@ -361,11 +361,6 @@ pub async fn begin_rollback(
         (Subject::Vm(_), Some(_)) if !request.restart => {
             let what = format!("{} is running", map.describe(subject));
             return Err(ApiError::new(ErrorKind::Conflict, what).hint("shut it down first, or use `restart`"));
-        }
-        (Subject::Vm(_), Some(_)) if map.format < Format::V0_2 => {
-            return Err(rejected(CommandError::FormatNotAgreed).hint(
-                "stop the VM first, or run `holdfast cluster confirm-upgrade` once all hosts are upgraded",
-            ));
         }
         (Subject::Vm(vm), Some(_)) => {
             if !cx.caller().dry_run {

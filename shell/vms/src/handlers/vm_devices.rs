@@ -14,14 +14,13 @@ use holdfast_api::vms::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, Format, Interface, InterfaceChange, LabelChange, NewDisk, ObjectType,
+    ClusterMap, Command, Interface, InterfaceChange, LabelChange, NewDisk, ObjectType,
     SingleCommand, StartGraph, StartOrderChange, Subject, VmChange, VmCommand, VmDevice, VmDiskChange,
 };
 use holdfast_director::backup_losses::by_rename;
 use holdfast_director::outlook::rule_conflicts;
 use holdfast_director::vm_requests::{self, Change, Copies, DiskAddition};
 use holdfast_events::{VmEvent, VolumeAction};
-use holdfast_host::rejection::rejected;
 use holdfast_host::request::context::Basis;
 use holdfast_host::request::races::Race;
 use holdfast_host::request::{Context, Routes};
@@ -495,35 +494,11 @@ async fn detach_device(
     // Some buses and models cannot be unplugged from a running VM, so there is nothing to wait for.
     let non_removable_model = fixed_model(current, device);
 
-    // An earlier format cannot record the deletion with the removal.
-    let is_recorded = map.format >= Format::V0_2;
-    let doomed = match device {
-        VmDevice::Disk(volume) if to_delete.is_some() => Some(volume),
-        _ => None,
+    let removal = match device {
+        VmDevice::Disk(volume) if to_delete.is_some() => VmCommand::DetachAndDelete { vm, volume, now: unix_seconds() },
+        _ => VmCommand::RemoveDevice { vm, device },
     };
-    let removal = VmCommand::RemoveDevice { vm, device };
-    let mut deleted_later = None;
-    match doomed {
-        Some(volume) if is_recorded => {
-            cx.propose(Command::Vm(VmCommand::DetachAndDelete { vm, volume, now: unix_seconds() })).await?;
-        }
-        // A delegate may not leave a detached volume behind, so both steps must be one proposal.
-        Some(_) if cx.is_delegate() && current.run.is_some() => {
-            let confirm =
-                cx.admins_step("run `holdfast cluster confirm-upgrade` once all hosts are upgraded");
-            return Err(
-                rejected(CommandError::FormatNotAgreed).hint(format!("stop the VM first, or {confirm}"))
-            );
-        }
-        Some(volume) if cx.is_delegate() => {
-            let deletion = Context::delete_command(Subject::Volume(volume), false);
-            cx.propose_atomically(vec![SingleCommand::Vm(removal), deletion]).await?;
-        }
-        _ => {
-            cx.propose(Command::Vm(removal)).await?;
-            deleted_later = doomed;
-        }
-    }
+    cx.propose(Command::Vm(removal)).await?;
     cx.audit(event.of(name));
 
     // This host's map must have the mark before its absence means anything.
@@ -536,9 +511,6 @@ async fn detach_device(
     let shown = show_vm(cx, &map, name).await?;
 
     if !map.vms.get(&vm).is_some_and(|vm| vm.has_device(device)) {
-        if let Some(volume) = deleted_later {
-            cx.propose_one(Context::delete_command(Subject::Volume(volume), false)).await?;
-        }
         return Ok(shown);
     }
 
@@ -556,13 +528,7 @@ async fn detach_device(
             (format!("{what} uses {model}, so it stays attached while {name} runs"), "the VM stops")
         }
     };
-    let rest = to_delete.map(|volume| {
-        if is_recorded {
-            ", and its volume then goes to the recycle bin".into()
-        } else {
-            format!(", but its volume will not be deleted; run `holdfast volume rm {volume}` then")
-        }
-    });
+    let rest = to_delete.map(|_| ", and its volume then goes to the recycle bin");
     let way_back = command_to_keep(&map, current, device)
         .map(|command| format!("; to keep it attached, {}", cx.admins_step(&format!("run `{command}`"))));
     let hint =
@@ -644,10 +610,9 @@ async fn add_vm_interface(cx: Context, name: String, request: CreateInterface) -
     wait_until_attached(&cx, audit_and_show(&cx, &name, added).await?).await
 }
 
-/// Returns the command line that withdraws the removal of a device, if the cluster's format allows that.
+/// Returns the command line that withdraws the removal of a device.
 fn command_to_keep(map: &ClusterMap, vm: &holdfast_cluster::Vm, device: VmDevice) -> Option<String> {
     match device {
-        _ if map.format < Format::V0_2 => None,
         VmDevice::Disk(volume) => {
             Some(format!("holdfast vm disk add {} --volume {}", vm.name, map.volumes.get(&volume)?.name))
         }

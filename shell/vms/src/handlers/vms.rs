@@ -17,7 +17,7 @@ use holdfast_api::vms::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, Deletion, DesiredState, Format, MAX_BATCH, ObjectType, RuleKind,
+    ClusterMap, Command, CommandError, Deletion, DesiredState, MAX_BATCH, ObjectType, RuleKind,
     SingleCommand, SingleResult, Subject, VmCommand, VmExit, VmExitKind, VmRun, VmStall,
 };
 use holdfast_director::vm_requests::{self, Power};
@@ -103,22 +103,14 @@ async fn remove_vm(cx: &Context, name: &str, DeleteVm { force, now }: DeleteVm) 
         check_no_clients(cx, &map, &vm.spec.own_volumes().collect::<Vec<_>>(), "force").await?;
     }
 
-    // The map deletes the VM when its process has ended. An earlier format can record only the stop.
-    let is_recorded = map.format >= Format::V0_2;
-    let stop = if is_recorded {
-        deletion
-    } else {
-        VmCommand::SetDesiredState { vm: id, wanted: DesiredState::Stopped, now: requested }
-    };
-    cx.propose_atomically(vec![SingleCommand::Vm(stop)]).await?;
+    // The map deletes the VM when its process has ended.
+    cx.propose_atomically(vec![SingleCommand::Vm(deletion)]).await?;
     if vm.run.is_some() {
         cx.audit(VmEvent::DeletionRequested { is_permanent: now }.of(name));
     }
     wait_for_exit(cx, id, "deleted by force").await?;
 
-    if !is_recorded {
-        cx.propose_one(Context::delete_command(Subject::Vm(id), now)).await?;
-    } else if cx.newest_map().await.vms.contains_key(&id) {
+    if cx.newest_map().await.vms.contains_key(&id) {
         let what = format!(
             "the deletion of virtual machine {name} was withdrawn by another request, or still waits"
         );
@@ -453,7 +445,7 @@ pub fn select<'a>(
 /// Adds to the reason in an action's answer that it has cancelled a request, or has skipped the VM.
 fn with_remark(before: &ClusterMap, action: VmAction, mut shown: Vm) -> Vm {
     let remark = before.vms.get(&VmId(shown.id)).and_then(|vm| match action {
-        VmAction::Start => outlook::cancelled_by_start(before, vm),
+        VmAction::Start => outlook::cancelled_by_start(vm),
         VmAction::Restart => {
             obstacles::no_restart(vm).map(|why| format!("its restart is skipped; {}", why.advice))
         }

@@ -2,7 +2,7 @@
 
 use super::export;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, Format, MAX_SEED_BYTES, TaskId, VmCommand};
+use holdfast_cluster::{Command, MAX_SEED_BYTES, TaskId, VmCommand};
 use holdfast_engine::Input;
 use holdfast_host::Shared;
 use holdfast_host::system::host_paths::descriptor_path;
@@ -47,9 +47,8 @@ pub async fn write(shared: &Shared, volume: VolumeId, mut image: Vec<u8>) -> Res
 
 /// Makes a VM's record follow the seed that `task` has rolled back or restored, if it has one. Call this before the task ends.
 pub async fn record_restored(shared: &Shared, task: TaskId) {
-    // No seed can be replaced in the earlier format, so its record is still right.
     let map = shared.wait_for_newest_map().await;
-    let Some((_, volume)) = map.seed_written_by(task).filter(|_| map.format >= Format::V0_2) else { return };
+    let Some((_, volume)) = map.seed_written_by(task) else { return };
     drop(map);
 
     // An unreadable seed leaves the VM without an address in its record, and must not fail the task.

@@ -10,7 +10,7 @@ use crate::LocalVms;
 use crate::guest_agent::Frozen;
 use futures::future::BoxFuture;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Format, NewSnapshot, Subject};
+use holdfast_cluster::{ClusterMap, NewSnapshot, Subject};
 use holdfast_data::boot_time;
 use holdfast_engine::Input;
 use holdfast_host::procedures::drive;
@@ -19,9 +19,9 @@ use holdfast_host::rpc::host_requests;
 use holdfast_host::{Shared, unix_seconds};
 use holdfast_procedures::Answer;
 use holdfast_procedures::snapshot::{
-    RestoreBoundary, SnapshotAction, SnapshotError, TakeSnapshot, responsible_host,
+    SnapshotAction, SnapshotError, TakeSnapshot, responsible_host,
 };
-use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
+use holdfast_types::{SnapshotId, SnapshotKind};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -102,7 +102,7 @@ async fn act(
 
 fn explain(map: &ClusterMap, subject: Subject, error: SnapshotError) -> ApiError {
     let subject = map.describe(subject);
-    let mut hint = "`holdfast status` shows which hosts or disks are unavailable or slow";
+    let hint = "`holdfast status` shows which hosts or disks are unavailable or slow";
     let reason = match error {
         SnapshotError::Proposal(error) => return api_error(error),
         SnapshotError::UnexpectedResult => return unexpected_result(),
@@ -111,17 +111,9 @@ fn explain(map: &ClusterMap, subject: Subject, error: SnapshotError) -> ApiError
             "no further segment of {subject} confirmed it for {} s ({segments_left} left)",
             waited.as_millis() / 1000
         ),
-        SnapshotError::Removed if map.format < Format::V0_2 => {
-            hint = "see `holdfast status`; until you run `holdfast cluster confirm-upgrade`, a slow snapshot is given up too";
-            format!("the segments of {subject} did not confirm it in time, or it was deleted")
-        }
         SnapshotError::Removed => format!("the leader heard of no progress on {subject}, or it was deleted"),
     };
 
     ApiError::new(ErrorKind::Unavailable, format!("no snapshot was taken, because {reason}")).hint(hint)
 }
 
-/// Logs the last boundary of a salvaged volume again. The owners of version 0.1 do not restore it themselves.
-pub async fn restore_boundary(shared: Arc<Shared>, volume: VolumeId) {
-    drive(&shared, RestoreBoundary::new(volume), |never| match never {}).await;
-}

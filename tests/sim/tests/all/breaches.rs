@@ -49,7 +49,7 @@ fn restart(world: &mut World, copy: &ReplicaRef) {
 /// Returns the options for a cluster before and after the confirmation of its upgrade.
 fn both_formats(hosts: u16) -> [Options; 2] {
     let options = Options { hosts, ..Options::default() };
-    [Options { format: FormatPlan::First, ..options.clone() }, options]
+    [Options { format: FormatPlan::Previous, ..options.clone() }, options]
 }
 
 #[test]
@@ -83,8 +83,7 @@ fn breach_one_copy(world: &mut World, bug: Bug) -> Result<(), Failure> {
 
     let map = world.map();
     if bug == Bug::Journal {
-        let code = if map.format == Format::FIRST { Code::DiskSilent } else { Code::DiskFailed };
-        assert!(has_problem(world, code));
+        assert!(has_problem(world, Code::DiskFailed));
     } else {
         let degraded = map.segments.values().filter(|info| info.active.set.len() < info.members.len());
         assert_eq!(Vec::from_iter(degraded.map(|info| info.key)), [segment.key]);
@@ -125,7 +124,7 @@ fn breach_all_copies(world: &mut World, bug: Bug) -> Result<(), Failure> {
     assert!(!map.tombstones.contains_key(&before.key));
     assert!(holdfast_cluster::losses(&map).is_empty() && !map.needs_salvage(&after));
 
-    let returns_by_itself = bug == Bug::Journal && map.format > Format::FIRST;
+    let returns_by_itself = bug == Bug::Journal;
     if !returns_by_itself {
         before.members.iter().for_each(|copy| restart(world, copy));
     }

@@ -61,41 +61,25 @@ fn every_acknowledged_write_is_read_again_after_errors_that_pass() {
 }
 
 #[test]
-fn the_disks_get_the_new_version_only_when_the_format_is_confirmed() {
-    use holdfast_store::format::{FIRST_VERSION, VERSION};
-    let all_have = |world: &World, version| {
-        let engines = world.hosts.values().flat_map(|host| host.engines());
-        engines
-            .flat_map(|engine| engine.stores())
-            .filter(|(_, store)| store.version() == Some(version))
-            .count()
-            == 3
+fn every_disk_gets_the_current_version() {
+    let is_raised = |world: &World| {
+        let stores = world.hosts.values().flat_map(|host| host.engines()).flat_map(|engine| engine.stores());
+        stores.filter(|(_, store)| store.version() == Some(holdfast_store::format::VERSION)).count() == 3
     };
-    let options = Options { format: FormatPlan::First, ..Options::default() };
+    let options = Options { format: FormatPlan::Previous, ..Options::default() };
     let mut world = World::new(&options).expect("the cluster starts");
 
-    let upgraded = drive(&mut world, |world| {
-        world.run_for(Duration::from_secs(1))?;
-        assert!(all_have(world, FIRST_VERSION));
-
-        world.crash(HostId(3), Cut::Torn);
-        world.confirm_upgrade()?;
-        world.run_for(Duration::from_secs(1))?;
-        world.start(HostId(3));
-        world.run_until(Duration::from_secs(10), "all disks have the version", |world| {
-            all_have(world, VERSION)
-        })
-    });
-    upgraded.expect("a host that was away follows too");
+    let raised = drive(&mut world, |world| world.run_until(Duration::from_secs(10), "all disks have it", is_raised));
+    raised.expect("a disk begins with the first version");
 }
 
 #[test]
-fn a_cluster_keeps_all_invariants_in_the_first_format_and_while_it_leaves_it() {
+fn a_cluster_keeps_all_invariants_in_the_previous_format_and_while_it_leaves_it() {
     use FaultKind::{Away, Fail, Reservations, Snapshots, Stop, Volumes};
     for seed in seeds(0..12) {
         let more = [[Stop, Reservations], [Away, Snapshots], [Fail, Volumes]][seed as usize % 3];
         let faults = FAIR.into_iter().chain(more).collect();
-        let format = [FormatPlan::First, FormatPlan::Raised][seed as usize % 2];
+        let format = [FormatPlan::Previous, FormatPlan::Raised][seed as usize % 2];
         run(&Options { seed, format, faults, ..Options::default() });
     }
 }

@@ -83,11 +83,9 @@ fn the_fences_of_a_snapshot_share_their_flushes_as_far_as_the_journal_has_room()
 }
 
 #[test]
-fn a_slow_snapshot_is_given_up_only_without_progress_or_in_the_first_format() -> Result<(), Failure> {
-    for (format, stops) in
-        [(FormatPlan::Newest, false), (FormatPlan::Newest, true), (FormatPlan::First, false)]
-    {
-        let (mut world, volume) = with_volume(&Options { format, ..options() }, 192, 3)?;
+fn a_slow_snapshot_is_given_up_only_without_progress() -> Result<(), Failure> {
+    for stops in [false, true] {
+        let (mut world, volume) = with_volume(&options(), 192, 3)?;
         slow_down_disks(&mut world);
         world.faults.fences_per_request = Some(1);
 
@@ -95,7 +93,7 @@ fn a_slow_snapshot_is_given_up_only_without_progress_or_in_the_first_format() ->
         world.run_for(HOLD_LIMIT + Duration::from_secs(1))?;
         assert_eq!(
             world.watch.last_snapshot,
-            (format == FormatPlan::First).then_some(Err(SnapshotError::Removed))
+            None
         );
         if stops {
             world.crash(HOSTS[1], Cut::KeepAll);
@@ -107,7 +105,7 @@ fn a_slow_snapshot_is_given_up_only_without_progress_or_in_the_first_format() ->
         match await_snapshot(&mut world)? {
             Ok(()) => assert!(!stops),
             Err(SnapshotError::NoProgress { segments_left, .. }) => assert!(stops && segments_left > 0),
-            Err(error) => assert_eq!(format, FormatPlan::First, "{error:?}"),
+            Err(error) => panic!("{error:?}"),
         }
     }
     Ok(())

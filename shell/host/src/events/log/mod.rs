@@ -56,10 +56,10 @@ pub struct LogQuery {
     pub about: Option<String>,
     /// The VMs whose events are returned. `None` also selects the events that concern no VM.
     pub vms: Option<BTreeSet<VmId>>,
-    /// A further limit like `vms`, for the events that need the role operator. Version 0.1 ignores it.
+    /// A further limit like `vms`, for the events that need the role operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operator_vms: Option<BTreeSet<VmId>>,
-    /// A further limit like `vms`, for the events that need the role admin. Version 0.1 ignores it.
+    /// A further limit like `vms`, for the events that need the role admin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin_vms: Option<BTreeSet<VmId>>,
 }

@@ -8,7 +8,7 @@ use super::{
     add_findings, segment_findings,
 };
 use holdfast_api::checks::CheckReport;
-use holdfast_cluster::{ClusterMap, Format};
+use holdfast_cluster::ClusterMap;
 use holdfast_host::Shared;
 use holdfast_host::rpc::segment_list;
 use holdfast_types::{HostId, ProcessIncarnation, SegmentInfo, SegmentKey};
@@ -84,8 +84,7 @@ impl<'a> Owners<'a> {
     pub(super) async fn check_empty_ahead(&mut self, remaining: &VecDeque<Arc<SegmentInfo>>) {
         let map = self.shared.map();
         let Some(next) = remaining.front().map(|info| info.key.segment) else { return };
-        // In the first format, the copies compare an empty segment extent by extent.
-        if next.index < self.next_ahead || map.format < Format::V0_2 {
+        if next.index < self.next_ahead {
             return;
         }
 
