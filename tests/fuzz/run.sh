@@ -16,7 +16,7 @@ case $target in
 iscsi) sources=(core/iscsi/src/{login,params,text}.rs) ;;
 nbd) sources=(core/nbd/src/wire.rs) ;;
 frames) sources=(shell/net/src/hello.rs) ;;
-http) sources=(docs/openapi.json shell/server/src/{session,web,pages}.rs shell/api/src/list.rs) ;;
+http) sources=(docs/openapi.json shell/access/src/session.rs shell/server/src/{login_pages,web,pages}.rs shell/api/src/list.rs) ;;
 import) sources=(core/import/src/{description,libvirt,ovf,vmware,vmx}.rs core/import/src/{disk,libvirt,ovf}/*.rs) ;;
 esac
 {

@@ -270,17 +270,10 @@ impl History {
         }
     }
 
-    fn stall_report(
-        &self,
-        now: Time,
-        vm: &Vm,
-        case: &Case<'_>,
-        process: &LocalProcess,
-    ) -> Option<Action> {
+    fn stall_report(&self, now: Time, vm: &Vm, case: &Case<'_>, process: &LocalProcess) -> Option<Action> {
         let has_disk_error = self.disk_error.is_some_and(|at| now.since(at) < RECOVERED_AFTER);
         let is_thaw_overdue = self.freeze.is_overdue();
-        let is_disconnected =
-            process.launch.interfaces.iter().any(|it| it.is_unplugging);
+        let is_disconnected = process.launch.interfaces.iter().any(|it| it.is_unplugging);
         let stall = case
             .is_unresponsive
             .then_some(VmStall::Unresponsive)

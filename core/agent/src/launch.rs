@@ -1,7 +1,7 @@
 //! Derives the launch parameters of a process from the cluster map.
 
 use alloc::{format, vec::Vec};
-use holdfast_cluster::{BootDevice, ClusterMap, Interface, Vm, VmDisk};
+use holdfast_cluster::{BootDevice, ClusterMap, DiskSettings, Interface, Vm, VmDisk};
 use holdfast_types::{Growing, ProcessId, VolumeId};
 use holdfast_vm::{Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, Medium, tap_name};
 
@@ -54,12 +54,13 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
         slot: disk.slot,
         export: export(disk.volume),
         serial: format!("vol{}", disk.volume),
-        read_only: disk.read_only,
-        bus: disk.bus,
         physical_block_size: Some(vm.spec.settings.physical_block_size),
         reports_errors: map.may_have_unreadable_blocks(disk.volume),
         // A rollback can bring back a bus that takes no limits.
-        limits: if disk.bus.takes_limits() { disk.limits } else { Default::default() },
+        settings: DiskSettings {
+            limits: if disk.bus.takes_limits() { disk.limits } else { Default::default() },
+            ..disk.settings()
+        },
         has_pending_limits: false,
     };
 
@@ -117,13 +118,30 @@ pub(crate) fn launch_interface(
         },
         None => LaunchNetwork::User { is_open: host.guards_loopback },
     };
-    let settings = interface.settings.clone();
     LaunchInterface {
         slot,
         mac: interface.mac,
         network,
-        model: interface.model,
-        settings,
+        settings: interface.settings(),
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_cluster::{InterfaceSettings, VmSpec};
+
+    #[test]
+    fn a_process_gets_every_setting_of_its_devices() {
+        let spec = VmSpec {
+            disks: [VmDisk::default().with_settings(DiskSettings::unusual()).into()].into(),
+            interfaces: [Interface::default().with_settings(InterfaceSettings::unusual()).into()].into(),
+            ..VmSpec::default()
+        };
+        let vm = Vm { spec: spec.into(), ..Vm::default() };
+        let launch = launch(&ClusterMap::default(), &HostFeatures::default(), &vm, ProcessId(1));
+        assert_eq!(launch.disks[0].settings, DiskSettings::unusual());
+        assert_eq!(launch.interfaces[0].settings, InterfaceSettings::unusual());
     }
 }

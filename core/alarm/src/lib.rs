@@ -8,7 +8,7 @@
 //! - [`due_messages`] returns the notifications to send, with one message per incident.
 //! - [`Outbox`] keeps the messages that a target has yet to take.
 //!
-//! This crate does not detect problems (see holdfast-health) or send messages (see shell/control).
+//! This crate does not detect problems (see holdfast-health) or send messages (see shell/observe).
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

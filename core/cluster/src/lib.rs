@@ -84,7 +84,8 @@ pub use format::{Format, FormatSupport, Upgrade};
 pub use holdfast_alarm::ObjectType;
 pub use holdfast_placement::BalanceMove;
 pub use holdfast_settings::{
-    BootDevice, DiskBus, ImageKind, InterfaceModel, Readiness, VmSettings, VmSettingsPatch,
+    BootDevice, DiskBus, DiskSettings, ImageKind, InterfaceModel, InterfaceSettings, Readiness, VmSettings,
+    VmSettingsPatch,
 };
 pub use holdfast_types::text::copies_text;
 pub use holdfast_types::{UnixSeconds, Uptime};

@@ -9,8 +9,8 @@ use crate::{HostIndex, waits_for_host};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DesiredState, Downtime, NewVm, RuleBook, UnixSeconds, Vm,
-    VmCommand, VmExit, VmRun, VmSettings, apply,
+    ClusterMap, Command, CommandResult, DesiredState, Downtime, NewVm, RuleBook, UnixSeconds, Vm, VmCommand,
+    VmExit, VmRun, VmSettings, apply,
 };
 use holdfast_types::{HostId, VmId};
 

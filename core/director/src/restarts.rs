@@ -42,8 +42,7 @@ struct Choice<'a> {
 
 /// Returns true if the VM starts again when its process has obeyed the request to end.
 pub(crate) fn awaits_exit(map: &ClusterMap, vm: &Vm) -> bool {
-    is_asked_to_exit(vm)
-        && vm.run.is_some_and(|run| map.is_responsive(run.host))
+    is_asked_to_exit(vm) && vm.run.is_some_and(|run| map.is_responsive(run.host))
 }
 
 /// Returns true if the VM must stay off rather than take the room of `keeper`.

@@ -6,8 +6,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
-    COPY_MEMORY_BYTES, ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS, HostState, JOURNAL_WARNING_PERCENT, Reclaimable, ReplacementReason, Smart, Symptom, Unplaced,
-    Waiting, segments_needing_disk, segments_to_salvage, unmovable_copies, unplaced_copies,
+    COPY_MEMORY_BYTES, ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS,
+    HostState, JOURNAL_WARNING_PERCENT, Reclaimable, ReplacementReason, Smart, Symptom, Unplaced, Waiting,
+    segments_needing_disk, segments_to_salvage, unmovable_copies, unplaced_copies,
 };
 use holdfast_types::{HostId, Size};
 
@@ -136,13 +137,13 @@ fn way_back(map: &ClusterMap, disk: &Disk) -> Option<String> {
         ));
     }
     let is_needed = disk.is_lost() && segments_needing_disk(map, *id) > 0;
-    is_needed.then(|| {
-        format!("keep this disk, because it may hold the best copy of some data; {}", TAKE_BACK)
-    })
+    is_needed
+        .then(|| format!("keep this disk, because it may hold the best copy of some data; {}", TAKE_BACK))
 }
 
 /// The advice that precedes any other for data on lost disks.
-pub(crate) const TAKE_BACK: &str = "if a failed disk works again, take it back with `holdfast disk add PATH` on its host";
+pub(crate) const TAKE_BACK: &str =
+    "if a failed disk works again, take it back with `holdfast disk add PATH` on its host";
 
 /// Returns the problem of a disk on which deleting snapshots or entries of the bin would free needed space.
 fn short_of_space(map: &ClusterMap, disk: &Disk) -> Option<Problem> {

@@ -2,7 +2,7 @@
 
 use crate::backup_problems::check_backups;
 use crate::clients::client_problems;
-use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, TAKE_BACK, unplaceable_copies};
+use crate::disk_problems::{TAKE_BACK, blocked_evacuations, damaged_volumes, disks, unplaceable_copies};
 use crate::guard_problems::{MAX_NAMED_HOSTS, guard_findings};
 use crate::host_problems::{HostFacts, SpaceHistory, console_certificate, hosts};
 use crate::path_problems::paths;

@@ -1,7 +1,7 @@
 //! Derives a cluster's problems from the facts that a host knows.
 //!
 //! The same facts always produce the same problems, most severe first. This crate does not collect the facts
-//! (see shell/control) or explain causes (see holdfast-why).
+//! (see shell/observe) or explain causes (see holdfast-why).
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

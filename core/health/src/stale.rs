@@ -304,6 +304,7 @@ fn stale_hosts(map: &ClusterMap, stale: &StaleVolumes) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use holdfast_cluster::Format;
     use holdfast_cluster::{
         Command, CopyCommand, CopyCondition, CopyReport, DiskCommand, HostCommand, NewHost, SingleCommand,
         UnixSeconds, VolumeCommand, apply,

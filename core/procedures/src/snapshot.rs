@@ -142,7 +142,7 @@ impl Boundaries {
         if is_finished {
             return Poll::Ready(Ok(()));
         }
-            self.report_progress(cx);
+        self.report_progress(cx);
         Poll::Pending
     }
 
@@ -205,8 +205,7 @@ impl TakeSnapshot {
         }));
         let is_pending = !pending.is_empty();
         // A live proposer would have reported meanwhile.
-        let is_abandoned =
-            *self.obstacles.get_or_insert(pending.clone()) == pending;
+        let is_abandoned = *self.obstacles.get_or_insert(pending.clone()) == pending;
         if self.may_wait(now) && (is_stalled || is_pending) {
             Ok(State::Checking { at: now + RETRY_DELAY })
         } else if is_stalled {

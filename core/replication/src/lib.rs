@@ -25,8 +25,8 @@ pub use message::{
     Body, Envelope, Message, SealState, SegmentOp, SegmentReply, SegmentRequest, SegmentResult,
 };
 pub use owner::{
-    CheckDifference, CheckReport, CopyRole, CopyStatus, DifferenceKind, Owner, OwnerOutput,
-    OwnerStatus, QueuedWork, RecordTimes, ResyncDemand, ResyncShare, ResyncStatus, ResyncUrgency, Verdict,
-    WriteTimes, data_reply, status_reply,
+    CheckDifference, CheckReport, CopyRole, CopyStatus, DifferenceKind, Owner, OwnerOutput, OwnerStatus,
+    QueuedWork, RecordTimes, ResyncDemand, ResyncShare, ResyncStatus, ResyncUrgency, Verdict, WriteTimes,
+    data_reply, status_reply,
 };
 pub use replica::{Replica, ReplicaOutput, ReplicaStatus};

@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
+mod devices;
 mod disk_limits;
 mod lists;
 mod models;
@@ -16,6 +17,7 @@ mod rate;
 mod readiness;
 mod vlans;
 
+pub use devices::{DiskSettings, InterfaceSettings};
 pub use disk_limits::{BANDWIDTH_LIMITS, DiskLimits, IOPS_LIMITS};
 pub use lists::EditedList;
 pub use models::{DiskBus, HOT_PLUG_INTERFACES, InterfaceModel};

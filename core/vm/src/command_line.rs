@@ -138,7 +138,7 @@ pub fn connection_name(disk: &LaunchDisk, number: u64) -> String {
 
 /// Returns the `blockdev-add` arguments for a disk's NBD connection.
 pub fn connection_node(disk: &LaunchDisk, name: &str) -> Value {
-    nbd_node(name, &disk.export, disk.read_only)
+    nbd_node(name, &disk.export, disk.settings.read_only)
 }
 
 /// Returns QEMU's device ID for a CD-ROM drive.
@@ -181,14 +181,14 @@ pub fn disk_node(disk: &LaunchDisk, connection: &str) -> Value {
         "driver": "raw",
         "node-name": node_name(disk),
         "file": connection,
-        "read-only": disk.read_only,
+        "read-only": disk.settings.read_only,
         "discard": "unmap",
     })
 }
 
 /// Returns the device ID and the `device_add` arguments of the controller that a disk has to itself, if it has one.
 pub fn own_controller(disk: &LaunchDisk) -> Option<(String, Value)> {
-    let driver = match disk.bus {
+    let driver = match disk.settings.bus {
         DiskBus::VirtioScsi => "virtio-scsi-pci",
         DiskBus::Pvscsi => "pvscsi",
         DiskBus::Virtio | DiskBus::Sata | DiskBus::LsiSas => return None,
@@ -202,7 +202,7 @@ pub fn own_controller(disk: &LaunchDisk) -> Option<(String, Value)> {
 pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
     let slot = disk.slot;
     let node = node_name(disk);
-    let (driver, bus) = match (disk.bus, additional_sata_port(slot)) {
+    let (driver, bus) = match (disk.settings.bus, additional_sata_port(slot)) {
         (DiskBus::Sata, None) => ("ide-hd", format!("ide.{slot}")),
         (DiskBus::Sata, Some((controller, port))) => ("ide-hd", format!("sata{controller}.{port}")),
         (DiskBus::Virtio, _) => ("virtio-blk-pci", format!("disk-port{slot}")),
@@ -211,7 +211,7 @@ pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
     };
 
     // A SATA disk cannot be read-only. The map allows this only for the CD of an answer file, which never boots.
-    if disk.bus == DiskBus::Sata && disk.read_only {
+    if disk.settings.bus == DiskBus::Sata && disk.settings.read_only {
         return json!({ "driver": "ide-cd", "id": disk_id(disk), "bus": bus, "drive": node, "serial": disk.serial });
     }
 
@@ -228,12 +228,12 @@ pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
     if let Some(bytes) = disk.physical_block_size {
         device["physical_block_size"] = bytes.into();
     }
-    if disk.bus == DiskBus::LsiSas {
+    if disk.settings.bus == DiskBus::LsiSas {
         device["scsi-id"] = (slot % SAS_PORTS).into();
         // Linux ignores a SAS disk that has no address.
         device["wwn"] = (FIRST_SAS_ADDRESS + u64::from(slot)).into();
     }
-    if disk.bus == DiskBus::Virtio {
+    if disk.settings.bus == DiskBus::Virtio {
         device["iothread"] = DISK_THREAD.into();
     }
     if let Some(index) = boot_index {
@@ -253,10 +253,10 @@ pub fn disk_id(disk: &LaunchDisk) -> String {
 /// and the guest would freeze if the storage is stalled.
 pub fn disk_throttle(disk: &LaunchDisk) -> Value {
     const UNREACHABLE: u64 = 1 << 40;
-    let [iops, bps] =
-        [disk.limits.iops, disk.limits.bandwidth].map(|limit| if limit > 0 { limit } else { UNREACHABLE });
+    let [iops, bps] = [disk.settings.limits.iops, disk.settings.limits.bandwidth]
+        .map(|limit| if limit > 0 { limit } else { UNREACHABLE });
     // The block backend of virtio-blk belongs to a child of the PCI device.
-    let child = if disk.bus == DiskBus::Virtio { "/virtio-backend" } else { "" };
+    let child = if disk.settings.bus == DiskBus::Virtio { "/virtio-backend" } else { "" };
     json!({
         "id": format!("{}{child}", disk_id(disk)),
         "group": node_name(disk),
@@ -276,7 +276,7 @@ pub fn netdev(launch: &Launch, interface: &LaunchInterface) -> Value {
     match &interface.network {
         LaunchNetwork::User { is_open } => json!({ "type": "user", "id": id, "restrict": !is_open }),
         LaunchNetwork::Tap { name, .. } => {
-            let vhost = launch.vhost && interface.model == InterfaceModel::Virtio;
+            let vhost = launch.vhost && interface.settings.model == InterfaceModel::Virtio;
             let mut tap = json!({ "type": "tap", "id": id, "ifname": name, "script": "no", "downscript": "no", "vhost": vhost });
             if let Some(queues) = interface.queues {
                 tap["queues"] = queues.into();
@@ -294,7 +294,7 @@ pub fn netdev_id(interface: &LaunchInterface) -> String {
 /// Returns the `device_add` arguments for a network interface.
 pub fn interface_device(interface: &LaunchInterface, boot_index: Option<usize>) -> Value {
     let mut device = json!({
-        "driver": if interface.model == InterfaceModel::Virtio { "virtio-net-pci" } else { interface.model.name() },
+        "driver": if interface.settings.model == InterfaceModel::Virtio { "virtio-net-pci" } else { interface.settings.model.name() },
         "id": interface_id(interface),
         "bus": format!("net-port{}", interface.slot),
         "netdev": netdev_id(interface),
@@ -304,7 +304,7 @@ pub fn interface_device(interface: &LaunchInterface, boot_index: Option<usize>) 
         // QEMU derives the numbers of queues and interrupt vectors from the tap.
         device["mq"] = true.into();
     }
-    if !interface.model.is_hot_pluggable() {
+    if !interface.settings.model.is_hot_pluggable() {
         device["bus"] = "pcie.0".into();
         device["addr"] = format!("{:#x}", FIRST_ADAPTER_DEVICE + interface.slot).into();
     }
@@ -482,14 +482,14 @@ impl Arguments {
 
     /// Adds the SAS controllers that the disks need, and the SATA controllers beyond the board's own.
     fn shared_controllers(&mut self, disks: &[LaunchDisk]) {
-        let sas = disks.iter().filter(|disk| disk.bus == DiskBus::LsiSas);
+        let sas = disks.iter().filter(|disk| disk.settings.bus == DiskBus::LsiSas);
         for number in BTreeSet::from_iter(sas.map(|disk| disk.slot / SAS_PORTS)) {
             self.device(format!(
                 "mptsas1068,id=sas{number},bus=pcie.0,addr={:#x}",
                 FIRST_SAS_DEVICE + number
             ));
         }
-        let sata = disks.iter().filter(|disk| disk.bus == DiskBus::Sata);
+        let sata = disks.iter().filter(|disk| disk.settings.bus == DiskBus::Sata);
         let needed: BTreeSet<u8> = sata.filter_map(|disk| Some(additional_sata_port(disk.slot)?.0)).collect();
         for number in needed {
             self.device(format!(
@@ -525,7 +525,7 @@ impl Arguments {
     }
 
     fn interface(&mut self, launch: &Launch, interface: &LaunchInterface, boot_index: Option<usize>) {
-        if interface.model.is_hot_pluggable() && interface.slot >= HOT_PLUG_INTERFACES {
+        if interface.settings.model.is_hot_pluggable() && interface.slot >= HOT_PLUG_INTERFACES {
             self.fixed_port(interface.slot);
         }
         let netdev = netdev(launch, interface);

@@ -3,6 +3,7 @@
 
 use crate::{Launch, LaunchDisk, LaunchInterface, Medium};
 use core::mem::discriminant;
+use holdfast_settings::DiskSettings;
 
 /// A hot-plug or unplug step.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,11 +35,12 @@ impl DeviceChange {
             launch.interfaces.iter().any(|i| is_same_adapter(i, interface))
         };
         let missing = |from: &Launch, of: &Launch| {
-            let mut disks = of.disks.iter().filter(|disk| disk.bus.is_hot_pluggable());
+            let mut disks = of.disks.iter().filter(|disk| disk.settings.bus.is_hot_pluggable());
             disks.find(|disk| !disk_in(from, disk)).cloned()
         };
         let lacks = |from: &Launch, of: &Launch| {
-            let mut interfaces = of.interfaces.iter().filter(|it| it.model.is_hot_pluggable_in(it.slot));
+            let mut interfaces =
+                of.interfaces.iter().filter(|it| it.settings.model.is_hot_pluggable_in(it.slot));
             interfaces.find(|interface| !interface_in(from, interface)).cloned()
         };
         let goes = missing(wanted, has).map(Self::RemoveDisk);
@@ -54,8 +56,8 @@ impl DeviceChange {
         let mut next = LaunchInterface { is_pending: false, ..has.clone() };
         match wanted.filter(|wanted| is_same_adapter(has, wanted)) {
             Some(wanted) if wanted.port().is_some() => next.clone_from(wanted),
-            Some(wanted) => next.settings.clone_from(&wanted.settings),
-            None => next.settings.is_down = true,
+            Some(wanted) => next.settings.port.clone_from(&wanted.settings.port),
+            None => next.settings.port.is_down = true,
         }
         (next != *has).then_some(Self::SetInterface(next))
     }
@@ -63,8 +65,9 @@ impl DeviceChange {
     /// Returns the changes that give the plugged disks of `has` the limits of `wanted`.
     pub fn for_limits(has: &Launch, wanted: &Launch) -> impl Iterator<Item = Self> {
         has.disks.iter().filter_map(|plugged| {
-            let limits = wanted.disks.iter().find(|disk| is_same_disk(disk, plugged))?.limits;
-            let next = LaunchDisk { limits, has_pending_limits: false, ..plugged.clone() };
+            let limits = wanted.disks.iter().find(|disk| is_same_disk(disk, plugged))?.settings.limits;
+            let settings = DiskSettings { limits, ..plugged.settings };
+            let next = LaunchDisk { settings, has_pending_limits: false, ..plugged.clone() };
             (next != *plugged).then_some(Self::SetLimits(next))
         })
     }

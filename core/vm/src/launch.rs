@@ -2,8 +2,7 @@
 //! daemon can identify the process. The next build must read them too, so a new field needs `#[serde(default)]`.
 
 use alloc::{format, string::String, vec::Vec};
-use holdfast_settings::{CDROM_DRIVES, DiskBus, DiskLimits, InterfaceModel};
-use holdfast_settings::{Port, PortSettings, Vlans};
+use holdfast_settings::{CDROM_DRIVES, DiskSettings, InterfaceModel, InterfaceSettings, Port, Vlans};
 use serde::{Deserialize, Serialize};
 
 /// The parameters for one start of a VM.
@@ -81,18 +80,16 @@ pub struct LaunchDisk {
     pub export: String,
     /// The serial number that the guest sees, at most 20 bytes.
     pub serial: String,
-    pub read_only: bool,
-    pub bus: DiskBus,
+    /// QEMU gets the limits through its monitor, before the guest runs.
+    #[serde(flatten)]
+    pub settings: DiskSettings,
     /// The physical block size in bytes. `None` leaves QEMU's 512.
     #[serde(default)]
     pub physical_block_size: Option<u16>,
     /// True if some blocks may be permanently unreadable. The guest then gets I/O errors, because a pause would never end.
     #[serde(default)]
     pub reports_errors: bool,
-    /// The limits, which QEMU gets through its monitor before the guest runs.
-    #[serde(default)]
-    pub limits: DiskLimits,
-    /// True if QEMU may have other limits than these.
+    /// True if QEMU may have other limits than those in `settings`.
     #[serde(default)]
     pub has_pending_limits: bool,
 }
@@ -115,11 +112,11 @@ pub struct LaunchInterface {
     pub slot: u8,
     pub mac: [u8; 6],
     pub network: LaunchNetwork,
-    pub model: InterfaceModel,
     /// Number of pairs of queues, if the adapter has several.
     #[serde(default)]
     pub queues: Option<u16>,
-    pub settings: PortSettings,
+    #[serde(flatten)]
+    pub settings: InterfaceSettings,
     /// True if the network or the settings may not be in effect yet.
     pub is_pending: bool,
     /// True if the adapter must be unplugged even if it is wanted, because it has lost its backend.
@@ -135,15 +132,15 @@ impl LaunchInterface {
     /// Both ends of a migration need the same number, so it must not depend on the host.
     #[must_use]
     pub fn with_queues_for(self, cpus: u16) -> Self {
-        let is_able =
-            self.model == InterfaceModel::Virtio && matches!(self.network, LaunchNetwork::Tap { .. });
+        let is_able = self.settings.model == InterfaceModel::Virtio
+            && matches!(self.network, LaunchNetwork::Tap { .. });
         Self { queues: (is_able && cpus > 1).then_some(cpus.min(MAX_QUEUES)), ..self }
     }
 
     /// Returns the interface's port on a bridge, or `None` on the user-mode network.
     pub fn port(&self) -> Option<Port> {
         let LaunchNetwork::Tap { name, bridge, vlans } = self.network.clone() else { return None };
-        Some(Port { name, mac: self.mac, bridge, vlans, settings: self.settings.clone() })
+        Some(Port { name, mac: self.mac, bridge, vlans, settings: self.settings.port.clone() })
     }
 }
 

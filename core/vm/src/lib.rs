@@ -42,13 +42,14 @@ pub use devices::DeviceChange;
 pub use event::Event;
 pub use foreign::ForeignFile;
 pub use holdfast_settings::mac_text;
-pub use holdfast_settings::{DiskBus, DiskLimits, InterfaceModel};
+pub use holdfast_settings::{DiskBus, DiskLimits, DiskSettings, InterfaceModel, InterfaceSettings};
 pub use launch::{
     Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, Medium, tap_name, uuid_text,
 };
 pub use life::{ExitReason, Lifecycle, PauseReason, ProcessInput, RunState, needs_status_query};
 pub use migration::{
-    CONVERGE_MINUTES, MemoryTransfer, MigrationSide, without_description, capabilities, downtime_limit_ms, parameters,
+    CONVERGE_MINUTES, MemoryTransfer, MigrationSide, capabilities, downtime_limit_ms, parameters,
+    without_description,
 };
 pub use qmp::{CommandId, MAX_LINE_BYTES, Qmp, QmpOutput, QmpProtocolError, QmpRefusal, Version};
 pub use secure_boot::{SecureBootError, set_secure_boot};

@@ -24,11 +24,9 @@ fn disk(slot: u8, export: &str) -> LaunchDisk {
         slot,
         export: export.into(),
         serial,
-        read_only: false,
-        bus: DiskBus::Virtio,
+        settings: DiskSettings::default(),
         physical_block_size: Some(4096),
         reports_errors: false,
-        limits: Default::default(),
         has_pending_limits: false,
     }
 }
@@ -52,16 +50,25 @@ fn large() -> Launch {
         cdroms: [Medium::Image { export: "image-tools".into(), insertion: 0 }, Medium::Empty],
         disks: vec![
             disk(0, "root@web.7"),
-            LaunchDisk { read_only: true, ..disk(9, "data,old@web.7") },
-            LaunchDisk { bus: DiskBus::Sata, ..disk(15, "last@web.7") },
-            LaunchDisk { bus: DiskBus::Sata, ..disk(1, "old@web.7") },
+            LaunchDisk {
+                settings: DiskSettings { read_only: true, ..Default::default() },
+                ..disk(9, "data,old@web.7")
+            },
+            LaunchDisk {
+                settings: DiskSettings { bus: DiskBus::Sata, ..Default::default() },
+                ..disk(15, "last@web.7")
+            },
+            LaunchDisk {
+                settings: DiskSettings { bus: DiskBus::Sata, ..Default::default() },
+                ..disk(1, "old@web.7")
+            },
         ],
         interfaces: vec![
             LaunchInterface {
                 slot: 0,
                 mac,
                 network: LaunchNetwork::User { is_open: true },
-                model: InterfaceModel::E1000e,
+                settings: InterfaceSettings { model: InterfaceModel::E1000e, ..Default::default() },
                 ..Default::default()
             },
             LaunchInterface { slot: 3, mac, network: tap, ..Default::default() }.with_queues_for(4),
@@ -162,11 +169,11 @@ fn device_changes_converge_one_step_at_a_time() {
 fn limits_are_set_if_they_differ_or_an_earlier_change_was_interrupted() {
     let mut has = large();
     let mut wanted = large();
-    wanted.disks[0].limits.iops = 50;
+    wanted.disks[0].settings.limits.iops = 50;
     has.disks[2].has_pending_limits = true;
     // This disk is replaced, and the new one gets its limits when it is plugged in.
     wanted.disks[1].serial = "another".into();
-    wanted.disks[1].limits.iops = 70;
+    wanted.disks[1].settings.limits.iops = 70;
 
     let changes = Vec::from_iter(DeviceChange::for_limits(&has, &wanted));
     assert_eq!(changes, [0, 2].map(|position| DeviceChange::SetLimits(wanted.disks[position].clone())));
@@ -181,7 +188,7 @@ fn an_interface_changes_in_place_unless_it_needs_another_backend() {
     let change =
         |wanted: &Launch| DeviceChange::for_interface(&has.interfaces[1], Some(&wanted.interfaces[1]));
     assert_eq!(change(&wanted), None);
-    wanted.interfaces[1].settings.is_down = true;
+    wanted.interfaces[1].settings.port.is_down = true;
     let down = Some(DeviceChange::SetInterface(wanted.interfaces[1].clone()));
     assert_eq!((change(&wanted), DeviceChange::next(&has, &wanted)), (down.clone(), None));
     wanted.interfaces[1] = LaunchInterface { network: LaunchNetwork::default(), ..has.interfaces[1].clone() };
@@ -375,7 +382,13 @@ fn an_interrupted_cdrom_change_is_repeated_even_for_the_old_medium() {
 fn only_virtio_on_a_tap_gets_a_queue_for_each_of_several_cpus() {
     let tap = || large().interfaces.remove(1);
     assert_eq!([1, 2, 64].map(|cpus| tap().with_queues_for(cpus).queues), [None, Some(2), Some(8)]);
-    for other in [LaunchInterface { model: InterfaceModel::E1000e, ..tap() }, LaunchInterface::default()] {
+    for other in [
+        LaunchInterface {
+            settings: InterfaceSettings { model: InterfaceModel::E1000e, ..Default::default() },
+            ..tap()
+        },
+        LaunchInterface::default(),
+    ] {
         assert_eq!(other.with_queues_for(4).queues, None);
     }
 }

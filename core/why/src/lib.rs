@@ -2,7 +2,7 @@
 //! hosts, and the output is a report called an account.
 //!
 //! Every claim cites its evidence, with host and time. If the evidence is inconclusive, the account states
-//! this and lists the missing evidence. This crate does not collect the records (see shell/control) or read the
+//! this and lists the missing evidence. This crate does not collect the records (see shell/observe) or read the
 //! logs of other systems (see tools/diagnose).
 //!
 //! The `fate` module determines what happened to a host. The `vm`, `host` and `volume` modules explain the

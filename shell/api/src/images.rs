@@ -2,11 +2,12 @@
 
 use crate::bin::Deleted;
 use crate::danger::Danger;
+use crate::device_settings::{ShownDiskSettings, ShownInterfaceSettings};
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::tasks::Task;
 pub use holdfast_settings::ImageKind;
-use holdfast_settings::{DiskBus, InterfaceModel, VmSettings};
+use holdfast_settings::VmSettings;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -73,28 +74,16 @@ pub struct TemplateDisk {
     pub volume: String,
     /// Size in bytes.
     pub size: u64,
-    pub bus: DiskBus,
-    pub read_only: bool,
-    /// Limit on requests per second; null if there is none.
-    #[serde(default)]
-    pub iops_limit: Option<u64>,
-    /// Limit on bytes per second; null if there is none.
-    #[serde(default)]
-    pub bandwidth_limit: Option<u64>,
-}
-
-impl TemplateDisk {
-    /// Describes the limits, such as `at most 500 IOPS`. Returns `None` if the disk has none.
-    pub fn limits_text(&self) -> Option<String> {
-        crate::vms::limits_text(self.iops_limit, self.bandwidth_limit)
-    }
+    #[serde(flatten)]
+    pub settings: ShownDiskSettings,
 }
 
 /// A network interface of a template. It has no MAC address, because each virtual machine gets its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TemplateInterface {
     pub network: String,
-    pub model: InterfaceModel,
+    #[serde(flatten)]
+    pub settings: ShownInterfaceSettings,
 }
 
 /// A request to import an image.

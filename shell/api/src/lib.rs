@@ -26,6 +26,7 @@ pub mod cpu;
 pub mod credentials;
 pub mod danger;
 pub mod defaults;
+pub mod device_settings;
 pub mod diagnosis;
 pub mod disk_spec;
 pub mod disks;

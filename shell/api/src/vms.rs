@@ -2,10 +2,10 @@
 
 use crate::bin::Deleted;
 use crate::danger::Danger;
+use crate::device_settings::{ShownDiskSettings, ShownInterfaceSettings};
 use crate::endpoint::{Empty, Endpoint, Role, Scope};
 use crate::list::{List, ListQuery};
 use crate::tasks::Task;
-use holdfast_settings::{Allowance, Rate};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -150,12 +150,10 @@ pub struct VmDisk {
     /// True for the small disk from which the guest reads its first-boot configuration. Holdfast has added it.
     #[serde(default)]
     pub cloud_init: bool,
-    /// The bus through which the guest sees the disk.
-    pub bus: DiskBus,
+    #[serde(flatten)]
+    pub settings: ShownDiskSettings,
     /// The bus after the next start, if it differs.
     pub pending_bus: Option<DiskBus>,
-    /// True if the guest cannot write to the disk.
-    pub read_only: bool,
     /// True if the running guest does not have the disk yet.
     pub attaching: bool,
     /// True if removal is pending. The disk is detached when the guest releases it or stops.
@@ -165,12 +163,6 @@ pub struct VmDisk {
     pub deleting: bool,
     /// True if deleting the virtual machine keeps the volume: it existed before or is `detaching`, and is not `deleting`.
     pub outlives_vm: bool,
-    /// Limit on the requests per second; null if there is none.
-    #[serde(default)]
-    pub iops_limit: Option<u64>,
-    /// Limit on the bytes per second; null if there is none.
-    #[serde(default)]
-    pub bandwidth_limit: Option<u64>,
     /// True if the running guest's disk does not have these limits yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pending_limits: bool,
@@ -179,19 +171,12 @@ pub struct VmDisk {
 impl VmDisk {
     /// Describes the limits, such as `at most 500 IOPS`. Returns `None` if the disk has none, and none is being removed.
     pub fn limits_text(&self) -> Option<String> {
-        let limits = limits_text(self.iops_limit, self.bandwidth_limit);
+        let limits = self.settings.limits_text();
         match self.pending_limits {
             true => Some(format!("{} (not in effect yet)", limits.as_deref().unwrap_or("no limit"))),
             false => limits,
         }
     }
-}
-
-pub(crate) fn limits_text(iops: Option<u64>, bandwidth: Option<u64>) -> Option<String> {
-    let iops = iops.map(|limit| format!("{limit} IOPS"));
-    let bandwidth = bandwidth.map(|limit| format!("{}/s", crate::size::show(limit)));
-    let limits = Vec::from_iter(iops.into_iter().chain(bandwidth)).join(" and ");
-    (!limits.is_empty()).then(|| format!("at most {limits}"))
 }
 
 /// A network interface of a virtual machine.
@@ -201,20 +186,14 @@ pub struct VmInterface {
     pub mac: String,
     /// Network name. The built-in network `user` provides NAT behind the host's address.
     pub network: String,
-    /// Network adapter model.
-    pub model: InterfaceModel,
+    #[serde(flatten)]
+    pub settings: ShownInterfaceSettings,
     /// The model after the next start, if it differs.
     pub pending_model: Option<InterfaceModel>,
     /// IP addresses, if a guest agent reports them.
     pub addresses: Vec<String>,
     /// The static address that cloud-init got for the first boot. The guest may have changed it since.
     pub static_address: Option<String>,
-    /// True if the link is down, as if the cable were pulled.
-    pub down: bool,
-    /// Limit for each direction in bits per second; null if there is none.
-    pub rate: Option<u64>,
-    /// Kinds of frames that this guest may send, and others may not.
-    pub allowed: Vec<Allowance>,
     /// Number of frames that the port's filter has dropped on the current host, by rule. A rule that can be lifted
     /// has the name of its allowance.
     #[serde(default)]
@@ -223,17 +202,6 @@ pub struct VmInterface {
     pub attaching: bool,
     /// True if removal is pending. The interface is detached when the guest releases it or stops.
     pub detaching: bool,
-}
-
-impl VmInterface {
-    /// Describes the settings that differ from the default, each after a comma.
-    pub fn settings_text(&self) -> String {
-        let down = self.down.then(|| ", down".to_owned());
-        let rate =
-            self.rate.and_then(|bits| Rate::try_from(bits).ok()).map(|rate| format!(", at most {rate}"));
-        let allowed = self.allowed.iter().map(|allowance| format!(", allows {}", allowance.name()));
-        down.into_iter().chain(rate).chain(allowed).collect()
-    }
 }
 
 /// Details of how a virtual machine stopped.

@@ -103,7 +103,7 @@ fn linux_names(mut disks: Vec<(&Disk, &str)>) -> Vec<(String, String)> {
     disks.retain(|(disk, _)| disk.role != DiskRole::Uefi);
     disks.sort_by_key(|(disk, _)| disk.slot);
     let (virtio, others): (Vec<_>, Vec<_>) =
-        disks.into_iter().partition(|(disk, _)| disk.bus == DiskBus::Virtio);
+        disks.into_iter().partition(|(disk, _)| disk.settings.bus == DiskBus::Virtio);
     let mut names: Vec<_> =
         ('a'..='z').zip(virtio).map(|(letter, (_, name))| (format!("vd{letter}"), name.into())).collect();
     // Linux probes SATA and SCSI disks in parallel, so the names of several can change with each boot.
@@ -120,7 +120,11 @@ mod tests {
     #[test]
     fn names_follow_the_slots_of_each_bus_and_several_sata_or_scsi_disks_have_none() {
         let disks = [(5, DiskBus::Virtio), (0, DiskBus::Sata), (2, DiskBus::Virtio), (1, DiskBus::Pvscsi)];
-        let disks = disks.map(|(slot, bus)| Disk { slot, bus, ..Disk::default() });
+        let disks = disks.map(|(slot, bus)| Disk {
+            slot,
+            settings: holdfast_cluster::DiskSettings { bus, ..Default::default() },
+            ..Disk::default()
+        });
         let names = |count| {
             let all = linux_names(disks.iter().zip(["a", "b", "c", "d"]).take(count).collect());
             all.iter().map(|(device, disk)| format!("{device}={disk}")).collect::<Vec<_>>()

@@ -3,13 +3,12 @@
 //! Backups store it as JSON, and any later version must read it. Fields are never renamed, and a new field gets a default.
 
 use holdfast_cluster::{
-    Image, ImageKind, Interface, InterfaceModel, NewDisk, NewImage, Template, TemplatePart, USER_NETWORK,
-    VmSettings, image_stem,
+    Image, ImageKind, Interface, InterfaceSettings, NewDisk, NewImage, Template, TemplatePart, VmSettings,
+    image_stem,
 };
 use holdfast_director::new_vm::volume_name;
 use holdfast_host::system::curl::without_secrets;
 use holdfast_host::unix_seconds;
-use holdfast_settings::PortSettings;
 use holdfast_types::{DiskRole, Growing};
 use holdfast_vms::blueprint::Disk;
 use serde::{Deserialize, Serialize};
@@ -39,8 +38,8 @@ struct StoredTemplate {
 struct StoredInterface {
     network: String,
     slot: u8,
-    model: InterfaceModel,
-    settings: PortSettings,
+    #[serde(flatten)]
+    settings: InterfaceSettings,
 }
 
 impl StoredImage {
@@ -117,12 +116,13 @@ impl StoredTemplate {
         let interface = |it: &Growing<Interface>| StoredInterface {
             network: it.network.clone(),
             slot: it.slot,
-            model: it.model,
-            settings: it.settings.clone(),
+            settings: it.settings(),
         };
-        let disk = |part: &Growing<TemplatePart>| {
-            let TemplatePart { role, slot, bus, read_only, limits, volume: _, source: _ } = **part;
-            Disk { role, slot, bus, read_only, limits, outlives_vm: false }
+        let disk = |part: &Growing<TemplatePart>| Disk {
+            role: part.role,
+            slot: part.slot,
+            settings: part.settings(),
+            outlives_vm: false,
         };
         Self {
             settings: VmSettings::clone(settings),
@@ -134,14 +134,13 @@ impl StoredTemplate {
 
     fn build(&self, replacements: &BTreeMap<String, String>) -> Template {
         let interface = |stored: &StoredInterface| {
-            let StoredInterface { network, slot, model, mut settings } = stored.clone();
+            let StoredInterface { network, slot, settings } = stored.clone();
             let network = replacements.get(&network).cloned().unwrap_or(network);
-            // The built-in network has no rate limits.
-            settings.rate = settings.rate.filter(|_| network != USER_NETWORK);
-            Growing::from(Interface { network, slot, model, settings, ..Interface::default() })
+            let settings = settings.fitting(&network);
+            Growing::from(Interface { network, slot, ..Interface::default() }.with_settings(settings))
         };
-        let part = |&Disk { role, slot, bus, read_only, limits, outlives_vm: _ }: &Disk| {
-            Growing::from(TemplatePart { role, slot, bus, read_only, limits, ..TemplatePart::default() })
+        let part = |&Disk { role, slot, settings, outlives_vm: _ }: &Disk| {
+            Growing::from(TemplatePart { role, slot, ..TemplatePart::default() }.with_settings(settings))
         };
         Template {
             settings: self.settings.clone().into(),
@@ -176,8 +175,25 @@ mod tests {
         assert_eq!(names, ["image-gold", "image-gold-2", "image-gold-uefi"]);
         let template = new.template.unwrap();
         assert_eq!((template.settings.cpus, template.seed_slot), (2, Some(2)));
-        assert!(template.uses("office") && template.interfaces[0].settings.is_down);
+        assert!(template.uses("office") && template.interfaces[0].port.is_down);
         assert_eq!((template.parts[0].slot, template.parts[1].read_only), (1, true));
+    }
+
+    #[test]
+    fn a_restored_template_has_every_setting_of_its_devices() {
+        let interface = Interface { network: "lan".into(), ..Interface::default() };
+        let template = Template {
+            parts: vec![
+                TemplatePart::default().with_settings(holdfast_cluster::DiskSettings::unusual()).into(),
+            ],
+            interfaces: vec![interface.with_settings(InterfaceSettings::unusual()).into()],
+            ..Template::default()
+        };
+        let stored = serde_json::to_string(&StoredTemplate::of(&template)).unwrap();
+        assert_eq!(
+            serde_json::from_str::<StoredTemplate>(&stored).unwrap().build(&BTreeMap::new()),
+            template
+        );
     }
 
     #[test]

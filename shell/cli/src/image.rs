@@ -194,11 +194,13 @@ fn kind(image: &images::Image) -> String {
 fn hardware(template: &images::Template) -> [(&'static str, String); 6] {
     let settings = &template.settings;
     let disks = template.disks.iter().map(|it| {
-        let limits = it.limits_text().map(|limits| format!(", {limits}")).unwrap_or_default();
-        format!("{} ({}{limits})", show(it.size), output::api_name(&it.bus))
+        let limits = it.settings.limits_text().map(|limits| format!(", {limits}")).unwrap_or_default();
+        format!("{} ({}{limits})", show(it.size), output::api_name(&it.settings.bus))
     });
-    let networks =
-        template.interfaces.iter().map(|it| format!("{} ({})", it.network, output::api_name(&it.model)));
+    let networks = template
+        .interfaces
+        .iter()
+        .map(|it| format!("{} ({})", it.network, output::api_name(&it.settings.model)));
     let login =
         if template.passes_on_login { "the original's cloud-init data" } else { "the users on its disks" };
     [

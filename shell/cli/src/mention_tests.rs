@@ -136,7 +136,9 @@ fn the_servers_messages_name_fields_instead_of_flags() {
 
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let places = "core/alarm core/backup core/cluster core/director core/health core/procedures \
-        core/settings core/vm shell/backup shell/bridges shell/control shell/server shell/subprocess shell/worker";
+        core/settings core/vm shell/backup shell/bridges shell/subprocess \
+        shell/host shell/storage shell/access shell/image-files shell/vms shell/imports shell/backups \
+        shell/observe shell/operations shell/server shell/worker";
     let mut wrong = Vec::new();
     for place in places.split(' ') {
         let sources = files(&root.join(place), "rs");

@@ -510,8 +510,12 @@ fn text(vm: &vms::Vm) -> String {
         let limits = disk.limits_text().map(|limits| format!(", {limits}")).unwrap_or_default();
         let deletion = if disk.deleting { ", then deleted" } else { "" };
         let keep = way_back(disk.detaching, format!("disk add {} --volume {}", vm.name, disk.volume));
-        let read_only = if disk.read_only { ", read-only" } else { "" };
-        let bus = if disk.bus == DiskBus::Virtio { String::new() } else { format!(", {}", disk.bus.name()) };
+        let read_only = if disk.settings.read_only { ", read-only" } else { "" };
+        let bus = if disk.settings.bus == DiskBus::Virtio {
+            String::new()
+        } else {
+            format!(", {}", disk.settings.bus.name())
+        };
         (
             "disk",
             format!(
@@ -528,10 +532,10 @@ fn text(vm: &vms::Vm) -> String {
         let given = interface.static_address.iter().map(|address| format!(", created with {address}"));
         let addresses: String =
             interface.addresses.iter().map(|address| format!(", {address}")).chain(given).collect();
-        let model = if interface.model == InterfaceModel::Virtio {
+        let model = if interface.settings.model == InterfaceModel::Virtio {
             String::new()
         } else {
-            format!(", {}", interface.model.name())
+            format!(", {}", interface.settings.model.name())
         };
         let dropped_frames = String::from_iter(
             interface
@@ -539,7 +543,7 @@ fn text(vm: &vms::Vm) -> String {
                 .iter()
                 .map(|(rule, frames)| format!(", {frames} frames dropped ({})", output::printable(rule))),
         );
-        let settings = interface.settings_text();
+        let settings = interface.settings.port_text();
         let plug_state = plug_state_text(interface.attaching, interface.detaching);
         let command = format!("interface add {} {} --mac {}", vm.name, interface.network, interface.mac);
         let keep = way_back(interface.detaching, command);

@@ -23,7 +23,8 @@ pub async fn leave(shared: Arc<Shared>) -> anyhow::Result<()> {
         if shared.control.awaits_served_format() {
             let earlier = hosts_of_first_version(&shared).await;
             // A map that lags may lack the confirmation.
-            let is_due = earlier.is_empty() && shared.control.linearizable_map().await.is_some_and(|map| map.format < to);
+            let is_due = earlier.is_empty()
+                && shared.control.linearizable_map().await.is_some_and(|map| map.format < to);
             if is_due && shared.control.propose(Command::RaiseFormat { to }).await.is_ok() {
                 shared.events.record(UpdateEvent::UpgradeConfirmed { format: to.0 });
                 break;
@@ -31,7 +32,10 @@ pub async fn leave(shared: Arc<Shared>) -> anyhow::Result<()> {
 
             if !earlier.is_empty() && told.replace(earlier.clone()).as_ref() != Some(&earlier) {
                 let hosts = earlier.join(", ");
-                tracing::error!(hosts, "this host serves nothing beside Holdfast 0.1; upgrade these hosts, or stop their daemons");
+                tracing::error!(
+                    hosts,
+                    "this host serves nothing beside Holdfast 0.1; upgrade these hosts, or stop their daemons"
+                );
             }
         }
         sleep(CHECK_INTERVAL).await;

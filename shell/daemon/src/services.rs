@@ -12,7 +12,6 @@ use holdfast_observe::health::Findings;
 use holdfast_observe::load::LoadMeter;
 use holdfast_storage::disks::{DiskService, reports};
 use holdfast_storage::volumes::scrub;
-use holdfast_vms::images;
 use std::sync::Arc;
 use tokio::sync::Notify;
 

@@ -12,7 +12,7 @@ use holdfast_api::joining::{HostPast, JOIN, JoinAnswer, JoinRequest, Rejoin};
 use holdfast_api::local::{MAX_NAME, Ports, is_valid_name};
 use holdfast_api::token::{AdminToken, JOIN_TOKEN_HOURS, JoinToken, Secret, to_hex};
 use holdfast_api::trust::HostFingerprints;
-use holdfast_api::{ApiError, Client, ErrorKind};
+use holdfast_api::{ApiError, Client};
 use holdfast_cluster::{DEFAULT_POOL, Format};
 use holdfast_consensus::StoppedControl;
 use holdfast_host::callers::token_id;

@@ -1,8 +1,7 @@
-//! The services of a host: disks, sessions, VMs, snapshots, backups, alarms, requests between hosts, and the event log.
+//! The parts that every feature of a host needs: its configuration, its peers, its events, and the way of an API request.
 //!
-//! [`Shared`] holds what every service needs. Each service owns its state, and [`holdfast_daemon::services::Services`] lists them.
-//! The modules form layers (docs/design/build.md#services).
-//! This crate knows nothing of HTTP (see shell/server), and shell/daemon starts its tasks.
+//! A feature's service takes [`Shared`] and its own state, and its handlers take [`request::Context`]
+//! (docs/design/build.md#services). shell/daemon starts the services, and joins the routes.
 #![forbid(unsafe_code)]
 
 pub mod callers;

@@ -78,9 +78,11 @@ fn execute<'a, A>(
             };
             reply.with(map)
         }),
-        Order::Fence { owner, target, segments, reply } => Box::pin(async move {
-            reply.with(fences::ask_owner(&shared.peers, owner, target, &segments).await)
-        }),
+        Order::Fence { owner, target, segments, reply } => {
+            Box::pin(
+                async move { reply.with(fences::ask_owner(&shared.peers, owner, target, &segments).await) },
+            )
+        }
         Order::Act(action) => act(action),
     }
 }

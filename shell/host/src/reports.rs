@@ -90,7 +90,7 @@ impl Plugged {
     pub fn of(launch: &Launch) -> Self {
         let disks = launch.disks.iter().map(|disk| disk.slot).collect();
         let settled = launch.disks.iter().filter(|disk| !disk.has_pending_limits);
-        let limits = Some(settled.map(|disk| (disk.slot, disk.limits)).collect());
+        let limits = Some(settled.map(|disk| (disk.slot, disk.settings.limits)).collect());
         Self { disks, cdroms: launch.cdroms.to_vec(), interfaces: launch.interfaces.clone(), limits }
     }
 

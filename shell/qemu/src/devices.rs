@@ -31,7 +31,7 @@ impl Processes {
             DeviceChange::CloseTray(drive, _) => process.close_tray(*drive).await?,
             DeviceChange::AddDisk(disk) => {
                 process.add_disk(disk).await?;
-                if !disk.limits.is_unlimited() {
+                if !disk.settings.limits.is_unlimited() {
                     process.set_limits(disk).await?;
                 }
             }
@@ -88,12 +88,13 @@ impl Processes {
     /// Completes the removal of each disk and interface that QEMU no longer has.
     pub async fn find_released(&self, process: &Process) -> Result<(), CommandError> {
         let launch = process.launch();
-        for disk in launch.disks.iter().filter(|disk| disk.bus.is_hot_pluggable()) {
+        for disk in launch.disks.iter().filter(|disk| disk.settings.bus.is_hot_pluggable()) {
             if !process.has_device(&disk_id(disk)).await? {
                 self.change_device(process, &DeviceChange::RemoveDisk(disk.clone())).await?;
             }
         }
-        for interface in launch.interfaces.iter().filter(|it| it.model.is_hot_pluggable_in(it.slot)) {
+        for interface in launch.interfaces.iter().filter(|it| it.settings.model.is_hot_pluggable_in(it.slot))
+        {
             if !process.has_device(&interface_id(interface)).await? {
                 self.change_device(process, &DeviceChange::RemoveInterface(interface.clone())).await?;
             }
@@ -141,7 +142,7 @@ impl Process {
 
     /// Gives QEMU the limits of all disks. The guest must run even if that fails, so a failure only marks them as pending.
     pub(crate) async fn set_all_limits(&self) {
-        for disk in self.launch().disks.iter().filter(|disk| !disk.limits.is_unlimited()) {
+        for disk in self.launch().disks.iter().filter(|disk| !disk.settings.limits.is_unlimited()) {
             if self.set_limits(disk).await.is_err()
                 && let Err(error) = self.mark_pending_limits(disk).await
             {
@@ -177,7 +178,7 @@ impl Process {
     /// Tells the guest whether its interface has a link. If it has a link, announces the guest's address to the switches.
     async fn set_link(&self, interface: &LaunchInterface) -> Result<(), CommandError> {
         let id = interface_id(interface);
-        let is_up = !interface.settings.is_down;
+        let is_up = !interface.settings.port.is_down;
         self.execute("set_link", json!({ "name": id, "up": is_up })).await?;
         if is_up {
             // These are the intervals that QEMU uses after a migration, in milliseconds.

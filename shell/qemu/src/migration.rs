@@ -5,7 +5,7 @@
 
 use crate::monitor::CommandError;
 use crate::process::Process;
-use holdfast_vm::{DiskBus, MemoryTransfer, MigrationSide, without_description, capabilities, parameters};
+use holdfast_vm::{DiskBus, MemoryTransfer, MigrationSide, capabilities, parameters, without_description};
 use serde_json::{Value, json};
 use std::io;
 use tokio::net::{UnixListener, UnixStream};
@@ -63,7 +63,7 @@ impl Process {
     /// Returns true if the switchover could make QEMU abort (docs/design/vms.md#controllers). The guest must be paused for it, so
     /// that no further request can fail.
     async fn may_have_failed_pvscsi_request(&self) -> Result<bool, CommandError> {
-        if self.launch().disks.iter().all(|disk| disk.bus != DiskBus::Pvscsi) {
+        if self.launch().disks.iter().all(|disk| disk.settings.bus != DiskBus::Pvscsi) {
             return Ok(false);
         }
         let disks = self.execute("query-block", Value::Null).await?;

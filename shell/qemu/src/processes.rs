@@ -190,7 +190,7 @@ impl Processes {
 
         // Only the monitor can take a link down, and a migrating guest keeps the states of its links.
         for interface in &mut launch.interfaces {
-            interface.is_pending = interface.settings.is_down || launch.incoming;
+            interface.is_pending = interface.settings.port.is_down || launch.incoming;
         }
 
         let number = launch.process;

@@ -1,6 +1,6 @@
-//! The HTTP server of a host: the API, the login, the web console and the metrics page.
+//! The HTTP server of a host: its connections, the login pages, the web console and the metrics page.
 //!
-//! shell/api declares the endpoints, and `handlers` binds each of them to a function. Every request gets a response
+//! shell/api declares the endpoints, and each feature binds its own to functions. Every request gets a response
 //! within its limits, or is rejected with a typed error.
 #![forbid(unsafe_code)]
 

@@ -5,13 +5,11 @@
 
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, DiskBus, ImportOrigin, Interface, InterfaceModel, Labels, NewDisk, NewVm, Readiness,
-    StartOrder, USER_NETWORK, Vm, VmSettings, VmSpec,
+    ClusterMap, DiskBus, DiskSettings, ImportOrigin, Interface, InterfaceSettings, Labels, NewDisk, NewVm,
+    Readiness, StartOrder, Vm, VmSettings, VmSpec,
 };
 use holdfast_director::new_vm::{self, FirstBoot};
 use holdfast_host::unix_seconds;
-use holdfast_settings::DiskLimits;
-use holdfast_settings::PortSettings;
 use holdfast_types::{Attachment, DiskRole, SnapshotId, VolumeId};
 use holdfast_vm::{mac_text, uuid_text};
 use serde::{Deserialize, Serialize};
@@ -80,10 +78,8 @@ impl StoredOrder {
 pub struct Disk {
     pub role: DiskRole,
     pub slot: u8,
-    pub bus: DiskBus,
-    pub read_only: bool,
-    #[serde(default, skip_serializing_if = "DiskLimits::is_unlimited")]
-    pub limits: DiskLimits,
+    #[serde(flatten)]
+    pub settings: DiskSettings,
     /// See [`holdfast_cluster::VmDisk::outlives_vm`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outlives_vm: bool,
@@ -92,16 +88,9 @@ pub struct Disk {
 impl Disk {
     /// Describes a volume of `vm`, which has the place `attachment` in the guest.
     pub fn of(vm: &Vm, volume: VolumeId, attachment: Attachment) -> Self {
-        let Attachment { role, slot, bus, read_only, .. } = attachment;
+        let Attachment { role, slot, .. } = attachment;
         let outlives_vm = vm.spec.disks.iter().any(|disk| disk.volume == volume && disk.outlives_vm);
-        Self {
-            role,
-            slot,
-            bus: DiskBus::from_number(bus),
-            read_only,
-            limits: vm.limits_of(volume),
-            outlives_vm,
-        }
+        Self { role, slot, settings: vm.disk_settings_at(volume, &attachment), outlives_vm }
     }
 }
 
@@ -112,8 +101,8 @@ pub struct Adapter {
     /// The original's address.
     mac: String,
     slot: u8,
-    model: InterfaceModel,
-    settings: PortSettings,
+    #[serde(flatten)]
+    settings: InterfaceSettings,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     static_address: Option<String>,
 }
@@ -202,9 +191,11 @@ impl Blueprint {
                 mac,
                 network,
                 slot,
-                model,
-                settings,
                 static_address,
+                // The method `settings` reads these.
+                model: _,
+                port: _,
+                // These are changes that are under way.
                 pending_model: _,
                 detaching: _,
             } = interface;
@@ -212,8 +203,7 @@ impl Blueprint {
                 network: network.clone(),
                 mac: mac_text(*mac),
                 slot: *slot,
-                model: *model,
-                settings: settings.clone(),
+                settings: interface.settings(),
                 static_address: static_address.clone(),
             }
         };
@@ -265,7 +255,7 @@ impl Blueprint {
 
     /// Returns the bus of the backup's disk at this position.
     pub fn bus(&self, position: u16) -> Option<DiskBus> {
-        self.disks.get(usize::from(position)).map(|disk| disk.bus)
+        self.disks.get(usize::from(position)).map(|disk| disk.settings.bus)
     }
 
     /// Returns the name and the option of each firmware setting in which `vm` differs, with its value in the backup.
@@ -345,14 +335,11 @@ impl Blueprint {
                 .unwrap_or_else(new_mac);
             let network = adapter.network.clone();
             let slot = adapter.slot;
-            let model = adapter.model;
-            // The built-in network has no rate limits.
-            let settings = PortSettings {
-                rate: adapter.settings.rate.filter(|_| network != USER_NETWORK),
-                ..adapter.settings.clone()
-            };
+            let settings = adapter.settings.clone().fitting(&network);
             let static_address = adapter.static_address.clone().filter(|_| !is_new);
-            Interface { mac, network, slot, model, settings, static_address, ..Interface::default() }.into()
+            Interface { mac, network, slot, static_address, ..Interface::default() }
+                .with_settings(settings)
+                .into()
         };
 
         let mut settings = self.settings.clone();
@@ -370,10 +357,6 @@ impl Blueprint {
             StartOrder { after, wait_seconds, ready, ready_delay_seconds }
         });
 
-        let has_limits =
-            |disk: &&Disk| !disk.limits.is_unlimited();
-        let disk_limits = self.disks.iter().filter(has_limits).map(|disk| (disk.slot, disk.limits)).collect();
-
         // A copy is a new VM. Before format 56, every VM gets the wide reach anyway.
         let had_wide_reach = !self.has_narrow_reach && spec.uses_user_network();
         let keeps_wide_reach = had_wide_reach && !is_new && map.format >= holdfast_cluster::Format::V0_3;
@@ -383,10 +366,9 @@ impl Blueprint {
             |disk: &&Disk| disk.outlives_vm && !is_new && map.format >= holdfast_cluster::Format::V0_3;
         let outliving_slots = self.disks.iter().filter(outlives).map(|disk| disk.slot).collect();
 
-        let new = NewVm {
+        let mut new = NewVm {
             keeps_wide_reach,
             outliving_slots,
-            disk_limits,
             start_order: start_order.unwrap_or_default(),
             name: name.into(),
             uuid: kept(&self.uuid).unwrap_or_else(new_uuid),
@@ -399,12 +381,12 @@ impl Blueprint {
             ..NewVm::default()
         };
 
-        let disks =
-            self.disks.iter().zip(sources).map(|(&Disk { role, slot, bus, read_only, .. }, source)| {
-                let slot = (role != DiskRole::Uefi).then_some(slot);
-                (NewDisk { role, slot, bus, read_only, ..source.clone() }, None)
-            });
-        new_vm::build(map, new, disks.collect(), first_boot)
+        let mut disks = Vec::new();
+        for (&Disk { role, slot, settings, .. }, source) in self.disks.iter().zip(sources) {
+            let slot = (role != DiskRole::Uefi).then_some(slot);
+            disks.push((new.configure(NewDisk { role, slot, ..source.clone() }, settings), None));
+        }
+        new_vm::build(map, new, disks, first_boot)
             .map_err(|error| ApiError::new(ErrorKind::Invalid, error.to_string()))
     }
 }
@@ -412,6 +394,7 @@ impl Blueprint {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use holdfast_cluster::{USER_NETWORK, VmDisk};
 
     /// A blueprint as existing backups hold it. Never adapt this text to the code.
     const STORED: &str = r#"{"uuid":"","settings":{"cpus":2,"memory":314572800,"uefi":true,"windows":true,
@@ -419,6 +402,28 @@ mod tests {
         "disks":[{"role":"disk","slot":1,"bus":"sata","read_only":false}],
         "interfaces":[{"network":"lan","mac":"52:00:00:00:00:01","slot":0,"model":"e1000e",
         "settings":{"is_down":true,"rate":null,"allowed":[]}}]}"#;
+
+    #[test]
+    fn a_restored_vm_and_a_clone_get_every_setting_of_their_devices() {
+        let settings = DiskSettings::unusual();
+        let interface = Interface { network: "lan".into(), ..Interface::default() };
+        let spec = VmSpec {
+            disks: vec![VmDisk::default().with_settings(settings).into()],
+            interfaces: vec![interface.with_settings(InterfaceSettings::unusual()).into()],
+            ..VmSpec::default()
+        };
+        let vm = Vm { spec: spec.into(), ..Vm::default() };
+        let attachment = Attachment { bus: settings.bus.number(), read_only: true, ..Attachment::default() };
+        let disks = vec![Disk::of(&vm, VolumeId::default(), attachment)];
+
+        let stored = serde_json::to_string(&Blueprint { disks, ..Blueprint::without_disks(&vm) }).unwrap();
+        let read: Blueprint = serde_json::from_str(&stored).unwrap();
+        for identity in [Identity::Original, Identity::New] {
+            let (new, _) = read.new_vm(&ClusterMap::default(), "a", &[NewDisk::default()], identity).unwrap();
+            assert_eq!(new.settings_of(&new.disks[0], 0), settings);
+            assert_eq!(new.spec.interfaces[0].settings(), InterfaceSettings::unusual());
+        }
+    }
 
     #[test]
     fn only_a_vm_with_the_original_identity_counts_as_imported() {
@@ -494,9 +499,9 @@ mod tests {
     #[test]
     fn a_stored_description_is_read_and_another_form_is_refused() {
         let read: Blueprint = serde_json::from_str(STORED).unwrap();
-        assert_eq!((read.settings.cpus, read.disks[0].bus), (2, DiskBus::Sata));
+        assert_eq!((read.settings.cpus, read.disks[0].settings.bus), (2, DiskBus::Sata));
         assert!(read.settings.freeze && !read.settings.secure_boot && !read.settings.tpm);
-        assert!(read.interfaces[0].settings.is_down);
+        assert!(read.interfaces[0].settings.port.is_down);
         for field in ["settings", "bus", "network", "model"] {
             assert!(serde_json::from_str::<Blueprint>(&STORED.replace(field, "other")).is_err(), "{field}");
         }

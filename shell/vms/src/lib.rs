@@ -1,5 +1,5 @@
-//! Drives the VM agent (holdfast-agent), which makes this host's QEMU processes match the cluster map, and reports the
-//! state of these processes to other hosts.
+//! The VMs of a host, with their images, their snapshots and their API. This module drives the VM agent (holdfast-agent),
+//! which makes the QEMU processes match the cluster map.
 //!
 //! QEMU processes outlive the daemon. A restarted daemon adopts them before it plans anything.
 #![forbid(unsafe_code)]

@@ -14,7 +14,7 @@ use holdfast_director::HostIndex;
 use holdfast_director::ha::needs_confirmation;
 use holdfast_host::reports::{ProcessReport, ProcessState, Reports};
 use holdfast_qemu::GuestInterface;
-use holdfast_settings::{Rate, Vlans};
+use holdfast_settings::Vlans;
 use holdfast_types::{DiskRole, HostId, ProcessId};
 use holdfast_vm::{mac_text, uuid_text};
 use std::collections::BTreeMap;
@@ -40,15 +40,12 @@ pub fn vm(
             pool: volume.map(|v| v.pool.clone()).unwrap_or_default(),
             copies: volume.map_or(0, |v| v.copies),
             cloud_init: disk.role == holdfast_types::DiskRole::Seed,
-            bus: disk.bus,
+            settings: disk.settings().into(),
             pending_bus: disk.pending_bus,
-            read_only: disk.read_only,
             detaching: disk.detaching,
             deleting: vm.disk_deletions.contains_key(&disk.volume),
             attaching: !disk.detaching && lacks_disk(disk.slot),
             outlives_vm: holdfast_director::outlook::is_kept(vm, disk),
-            iops_limit: Some(disk.limits.iops).filter(|limit| *limit > 0),
-            bandwidth_limit: Some(disk.limits.bandwidth).filter(|limit| *limit > 0),
             pending_limits: process
                 .is_some_and(|process| process.plugged.lacks_limits(disk.slot, disk.limits)),
         }
@@ -173,12 +170,9 @@ fn interface(interface: &Interface, said: &[GuestInterface]) -> VmInterface {
         addresses: addresses.cloned().unwrap_or_default(),
         mac,
         network: interface.network.clone(),
-        model: interface.model,
+        settings: interface.settings().into(),
         pending_model: interface.pending_model,
         static_address: interface.static_address.clone(),
-        down: interface.settings.is_down,
-        rate: interface.settings.rate.map(Rate::bits_per_second),
-        allowed: interface.settings.allowed.iter().copied().collect(),
         detaching: interface.detaching,
         attaching: false,
         dropped_frames: BTreeMap::new(),
@@ -406,13 +400,11 @@ fn template(map: &ClusterMap, template: &holdfast_cluster::Template) -> Template
         Some(TemplateDisk {
             volume: volume.name.clone(),
             size: volume.size,
-            bus: part.bus,
-            read_only: part.read_only,
-            iops_limit: Some(part.limits.iops).filter(|limit| *limit > 0),
-            bandwidth_limit: Some(part.limits.bandwidth).filter(|limit| *limit > 0),
+            settings: part.settings().into(),
         })
     };
-    let interface = |it: &Interface| TemplateInterface { network: it.network.clone(), model: it.model };
+    let interface =
+        |it: &Interface| TemplateInterface { network: it.network.clone(), settings: it.settings().into() };
     Template {
         settings: VmSettings::clone(&template.settings),
         disks: template.parts_with(DiskRole::Disk).filter_map(disk).collect(),

@@ -10,7 +10,7 @@ use holdfast_procedures::disk::AcceptDisk;
 use holdfast_procedures::snapshot::SnapshotError;
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::{OpenError, StoreEvent};
-use holdfast_types::{DiskId, Duration, Epoch, HostId, ProcessIncarnation, SegmentKey, Time};
+use holdfast_types::{DiskId, Epoch, HostId, ProcessIncarnation, SegmentKey, Time};
 use std::collections::BTreeMap;
 
 /// Maximum number of events per simulated second. Reaching it indicates a livelock.

@@ -177,7 +177,8 @@ impl World {
             commands.extend(admission(host, admitted, is_tie_breaker));
             if n == 1 {
                 let is_newest = self.options.format == FormatPlan::Newest;
-                commands.push(Command::RaiseFormat { to: if is_newest { Format::KNOWN } else { Format::V0_2 } });
+                commands
+                    .push(Command::RaiseFormat { to: if is_newest { Format::KNOWN } else { Format::V0_2 } });
             }
 
             let mut disks = BTreeMap::new();

@@ -449,17 +449,17 @@ fn the_snapshot_messages_are_numbered_as_documented() {
 #[test]
 fn the_files_of_a_data_folder_are_as_documented() {
     let source = |name: &str| {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../shell/control/src/");
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../shell/");
         std::fs::read_to_string(format!("{folder}{name}")).expect("the code is there")
     };
 
-    let folder = source("config/mod.rs");
-    let disks = source("disks/mod.rs");
+    let folder = source("host/src/config/mod.rs");
+    let disks = source("storage/src/disks/mod.rs");
     let folder = folder.split("self.0.join(\"").skip(1);
     let disks = disks.split("dir.path().join(\"").skip(1);
-    let copies = source("../../journal/src/copy.rs");
+    let copies = source("journal/src/copy.rs");
     let copies = copies.split("COPIES: &str = \"").skip(1);
-    let charts = source("../../recorder/src/archive.rs");
+    let charts = source("recorder/src/archive.rs");
     let charts = charts.split("_FILE: &str = \"").skip(1);
     let mut coded: Vec<&str> =
         folder.chain(disks).chain(copies).chain(charts).filter_map(|rest| rest.split('"').next()).collect();
@@ -473,5 +473,5 @@ fn the_files_of_a_data_folder_are_as_documented() {
 
     coded.sort_unstable();
     drawn.sort_unstable();
-    assert_eq!(drawn, coded, "left: docs/formats.md, right: shell/control/src");
+    assert_eq!(drawn, coded, "left: docs/formats.md, right: the code");
 }

@@ -3,7 +3,6 @@
 //!
 //! The checks work on text, not on syntax trees. A rule that needs more belongs in the clippy configuration.
 
-mod control_layers;
 mod documents;
 mod host_names;
 mod tuples;
@@ -56,8 +55,11 @@ const LAYERS: &[&[&str]] = &[
         "holdfast-recorder",
     ],
     &["holdfast-worker"],
-    &["holdfast-control", "holdfast-backup-worker"],
-    &["holdfast-server"],
+    &["holdfast-host", "holdfast-backup-worker", "holdfast-cli"],
+    &["holdfast-storage", "holdfast-image-files"],
+    &["holdfast-access", "holdfast-vms"],
+    &["holdfast-imports", "holdfast-backups", "holdfast-observe", "holdfast-server"],
+    &["holdfast-operations"],
     &["holdfast-daemon"],
     &[
         "holdfast",
@@ -74,7 +76,7 @@ const LAYERS: &[&[&str]] = &[
 /// Packages, each with the packages that it must not link, not even through others.
 const NEVER_LINKED: &[(&str, &[&str])] = &[
     ("holdfast-api", &["axum", "holdfast-cluster"]),
-    ("holdfast-control", &["axum"]),
+    ("holdfast-cli", &["holdfast-cluster"]),
     ("holdfast", &["rustic_core"]),
 ];
 
@@ -97,9 +99,13 @@ const BANNED_IN_CORE: &[(&str, &str)] = &[
     ("println!", "an event in the outputs"),
 ];
 
+/// Folders in `shell` whose code runs on the control thread.
+const CONTROL_THREAD: &str =
+    "host storage access image-files vms imports backups observe operations server daemon/src/dispatch";
+
 /// Sources whose code runs on the liveness thread.
 const LIVENESS_THREAD: &[&str] = &[
-    "shell/control/src/liveness/",
+    "shell/host/src/liveness/",
     "shell/consensus/src/director.rs",
     "shell/consensus/src/heartbeat.rs",
     "shell/consensus/src/lead.rs",
@@ -259,7 +265,6 @@ fn packages_depend_only_on_lower_layers() {
             }
         }
     }
-    broken.extend(control_layers::upward_imports());
     assert_no_violations("an arrow points up (docs/architecture.md)", broken);
 }
 
@@ -392,7 +397,7 @@ fn the_control_thread_starts_no_program_and_uses_no_data_file_itself() {
     let mut broken = Vec::new();
     for source in files(&[".rs"])
         .iter()
-        .filter(|it| ["shell/control/", "shell/server/"].iter().any(|start| it.path.starts_with(start)))
+        .filter(|it| CONTROL_THREAD.split(' ').any(|name| it.path.starts_with(&format!("shell/{name}/"))))
     {
         let lines =
             code(source).into_iter().filter(|(_, line)| banned.iter().any(|call| line.contains(call)));
@@ -430,7 +435,7 @@ fn nothing_in_the_product_can_reset_a_host() {
             }
             let allowed = match source.path.as_str() {
                 "packaging/update" => ["systemctl reboot ||", "restart-host)"].as_slice(),
-                "shell/control/src/membership/update_orders.rs" => &["UpdateAction::Reboot { from } if"],
+                "shell/host/src/membership/update_orders.rs" => &["UpdateAction::Reboot { from } if"],
                 _ => &[],
             };
             if allowed.iter().any(|start| line.trim().starts_with(start)) {
@@ -706,4 +711,17 @@ fn paths_below(dir: &Path, into: &mut Vec<PathBuf>) {
             file => into.push(file),
         }
     }
+}
+
+#[test]
+fn the_dispatcher_serves_every_host_request() {
+    let dispatcher = std::fs::read_to_string(root().join("shell/daemon/src/dispatch/host_requests.rs"))
+        .expect("the code is there");
+    let sources = files(&[".rs"]);
+    let blocks = sources.iter().flat_map(|source| source.text.split("\nhost_requests! {").skip(1));
+    let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "}"));
+    let mut names = Vec::from_iter(lines.filter_map(|line| Some(line.split_once(" {")?.0.trim().to_owned())));
+    assert!(!names.is_empty(), "found nothing to judge");
+    names.retain(|name| !dispatcher.contains(&format!("::{name} {{")));
+    assert_no_violations("add these requests to dispatch/host_requests.rs", names);
 }

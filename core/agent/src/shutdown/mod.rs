@@ -11,8 +11,8 @@ use crate::Action;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use holdfast_cluster::{
-    ClusterMap, ShutdownCommand, ShutdownMemory, ShutdownOrder, ShutdownPhase, ShutdownReport,
-    VmExitKind, VmRun,
+    ClusterMap, ShutdownCommand, ShutdownMemory, ShutdownOrder, ShutdownPhase, ShutdownReport, VmExitKind,
+    VmRun,
 };
 use holdfast_types::{Duration, HostId, ProcessId, Time, UnixSeconds, VmId, VolumeId};
 use holdfast_vm::Lifecycle;

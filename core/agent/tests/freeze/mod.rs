@@ -22,18 +22,18 @@ impl Host {
 #[test]
 fn an_unanswered_freeze_is_thawed_until_the_guest_confirms_and_is_reported_meanwhile() {
     for outcome in [Outcome::TimedOut, Outcome::NoGuestAgent, Outcome::Failed("busy".into())] {
-            let mut host = Host::new();
-            host.map.format = Format::V0_2;
-            host.freeze().begin(at(10), LIMIT).unwrap();
+        let mut host = Host::new();
+        host.map.format = Format::V0_2;
+        host.freeze().begin(at(10), LIMIT).unwrap();
 
-            let steps = host.run(10..1000, outcome.clone());
-            assert_eq!(steps.first(), Some(&(20, Action::Thaw)));
-            assert!(steps.contains(&(51, OVERDUE)));
-            assert_eq!(host.freeze().begin(at(999), LIMIT), Err(FreezeRefusal::Thawing));
+        let steps = host.run(10..1000, outcome.clone());
+        assert_eq!(steps.first(), Some(&(20, Action::Thaw)));
+        assert!(steps.contains(&(51, OVERDUE)));
+        assert_eq!(host.freeze().begin(at(999), LIMIT), Err(FreezeRefusal::Thawing));
 
-            assert_eq!(host.run(1000..1002, Outcome::Done)[0], (1000, Action::Thaw));
-            assert_eq!(host.map.vms[&VM].stall, None);
-            assert_eq!(host.run(1002..1100, Outcome::Done), []);
+        assert_eq!(host.run(1000..1002, Outcome::Done)[0], (1000, Action::Thaw));
+        assert_eq!(host.map.vms[&VM].stall, None);
+        assert_eq!(host.run(1002..1100, Outcome::Done), []);
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod command;
+mod device_settings;
 pub(crate) mod imports;
 pub(crate) mod locality;
 pub(crate) mod memory;

@@ -1,5 +1,5 @@
 //! The control plane's records of VMs: hardware, desired state and placement.
-//! The agent in shell/control acts on these records, and core/director decides the placement.
+//! The agent in shell/vms acts on these records, and core/director decides the placement.
 
 use crate::{
     ClusterMap, DiskBus, InterfaceModel, NewTask, TaskId, USER_NETWORK, VmSettings, VmSettingsPatch,
@@ -243,10 +243,6 @@ impl Vm {
         };
         is_restored || has_started
     }
-    /// Returns the limits of the disk on `volume`. It has none once it is detached.
-    pub fn limits_of(&self, volume: VolumeId) -> DiskLimits {
-        self.spec.disks.iter().find(|disk| disk.volume == volume).map(|disk| disk.limits).unwrap_or_default()
-    }
     /// Returns the disk with the guest's first-boot configuration.
     pub fn seed(&self) -> Option<&VmDisk> {
         self.spec.disks.iter().map(|disk| &**disk).find(|disk| disk.role == DiskRole::Seed && !disk.detaching)
@@ -384,7 +380,7 @@ pub struct Interface {
     pub pending_model: Option<InterfaceModel>,
     /// See [`VmDisk::detaching`].
     pub detaching: bool,
-    pub settings: PortSettings,
+    pub port: PortSettings,
     /// The static address, with its prefix length, that cloud-init got for the first boot.
     pub static_address: Option<String>,
 }

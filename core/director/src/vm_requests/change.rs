@@ -114,7 +114,7 @@ pub fn interface_to_keep(
     };
 
     let has_other_model = model.is_some_and(|model| model != old.model);
-    let goes_down = new.settings.is_down && !old.settings.is_down;
+    let goes_down = new.port.is_down && !old.port.is_down;
     if new.network != old.network || has_other_model || goes_down {
         return Err(Refusal::KeptInterfaceDiffers { mac: old.mac, network: old.network.clone() });
     }

@@ -5,9 +5,9 @@ use crate::fit::{Demand, check_fit};
 use crate::new_vm::{self, FirstBoot};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, DesiredState, DiskBus, DiskContent, ImageKind, ImportOrigin,
-    ImportRun, Interface, Labels, NewDisk, NewTask, NewVm, TaskCommand, TaskId, Template, TemplatePart,
-    UnixSeconds, VmCommand, VmSettings, VmSettingsPatch, VmSpec, check_boots, check_hard_disk,
+    ClusterMap, Command, CommandError, DesiredState, DiskBus, DiskContent, DiskSettings, ImageKind,
+    ImportOrigin, ImportRun, Interface, Labels, NewDisk, NewTask, NewVm, TaskCommand, TaskId, Template,
+    TemplatePart, UnixSeconds, VmCommand, VmSettings, VmSettingsPatch, VmSpec, check_boots, check_hard_disk,
 };
 use holdfast_types::{BLOCK_BYTES, DiskRole, Growing, SnapshotId, VolumeId};
 
@@ -114,13 +114,8 @@ pub fn create(map: &ClusterMap, request: &Creation, origins: &[SnapshotId]) -> R
         Some(image) => format!("copy image {image} to the disk of virtual machine {name}"),
     };
 
-    let parts = template_named(map, image.as_deref()).into_iter().flat_map(|template| &template.parts);
-    let disk_limits =
-        parts.filter(|part| !part.limits.is_unlimited()).map(|part| (part.slot, part.limits)).collect();
-
     let interfaces = request.interfaces.clone();
-    let new = NewVm {
-        disk_limits,
+    let mut new = NewVm {
         name: name.clone(),
         uuid: request.uuid,
         history: Some(request.history),
@@ -134,6 +129,9 @@ pub fn create(map: &ClusterMap, request: &Creation, origins: &[SnapshotId]) -> R
         import_run: request.import_run.clone().map(Growing::from),
         ..NewVm::default()
     };
+    let template = template_named(map, new.image.as_deref());
+    let disks =
+        disks.into_iter().map(|(disk, rank)| (inherit_settings(&mut new, disk, template), rank)).collect();
     let (mut new, _) = new_vm::build(map, new, disks, first_boot.as_ref()).map_err(Refusal::Seed)?;
 
     // The map does not check that a new VM can boot, because it must not refuse a restore.
@@ -275,6 +273,16 @@ fn disks_of_image(
         Ok(if id == volume { NewDisk { size, bus: image.bus.unwrap_or(bus), ..disk } } else { disk })
     };
     parts.into_iter().map(disk).collect()
+}
+
+/// Gives a disk the settings of the template's disk in its slot. The request has chosen its bus already.
+fn inherit_settings(new: &mut NewVm, disk: NewDisk, template: Option<&Template>) -> NewDisk {
+    let mut parts = template.into_iter().flat_map(|template| &template.parts);
+    let Some(part) = parts.find(|part| part.role == disk.role && Some(part.slot) == disk.slot) else {
+        return disk;
+    };
+    let settings = DiskSettings { bus: disk.bus, read_only: disk.read_only, ..part.settings() };
+    new.configure(disk, settings)
 }
 
 /// Returns the configuration for the VM's seed, or `None` if it gets none.

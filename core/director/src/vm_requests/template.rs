@@ -4,8 +4,8 @@ use super::Refusal;
 use crate::new_vm::{pool_and_copies, volume_name};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_cluster::{
-    ClusterMap, CommandError, DiskBus, Interface, NewDisk, NewImage, NewTask, Template, TemplatePart,
-    UnixSeconds, Vm, VmSettings, image_stem,
+    ClusterMap, CommandError, Interface, InterfaceSettings, NewDisk, NewImage, NewTask, Template,
+    TemplatePart, UnixSeconds, Vm, VmSettings, image_stem,
 };
 use holdfast_types::{Attachment, DiskRole, Growing, SnapshotId};
 
@@ -60,17 +60,15 @@ pub fn make_template(
 
     let stem = image_stem(&request.name);
     let mut disks = Vec::new();
-    for (source, size, Attachment { role, slot, bus, read_only, .. }) in sources {
+    for (source, size, attachment) in sources {
+        let Attachment { role, slot, .. } = attachment;
         let related = map.volumes.get(&source.volume).map(|volume| (volume.pool.clone(), volume.copies));
         let (pool, copies) = pool_and_copies(map, request.pool.clone(), request.copies, related);
         let name = volume_name(&stem, role, disks.len());
         disks.push(Growing::from(NewDisk { name, size, pool, copies, ..NewDisk::default() }));
 
-        let bus = DiskBus::from_number(bus);
-        let limits = vm.limits_of(source.volume);
-        template.parts.push(
-            TemplatePart { role, slot, bus, read_only, source, limits, ..TemplatePart::default() }.into(),
-        );
+        let part = TemplatePart { role, slot, source, ..TemplatePart::default() };
+        template.parts.push(part.with_settings(vm.disk_settings_at(source.volume, &attachment)).into());
     }
 
     let source = format!("virtual machine {}", vm.name);
@@ -90,12 +88,10 @@ pub fn make_template(
 }
 
 fn interfaces_without_identity(vm: &Vm) -> Vec<Growing<Interface>> {
-    let bare = |it: &Growing<Interface>| Interface {
-        network: it.network.clone(),
-        slot: it.slot,
-        model: it.pending_model.unwrap_or(it.model),
-        settings: it.settings.clone(),
-        ..Interface::default()
+    let bare = |it: &Growing<Interface>| {
+        let settings = InterfaceSettings { model: it.pending_model.unwrap_or(it.model), ..it.settings() };
+        Interface { network: it.network.clone(), slot: it.slot, ..Interface::default() }
+            .with_settings(settings)
     };
     vm.spec.interfaces.iter().filter(|it| !it.detaching).map(|it| bare(it).into()).collect()
 }

@@ -77,6 +77,39 @@ pub fn finished() -> ClusterMap {
 }
 
 #[test]
+fn a_template_passes_every_setting_of_its_devices_on() {
+    // The snapshot has the bus and the mode of each disk.
+    let (mut map, parts, _) = prepared();
+    let disk_settings = DiskSettings { bus: DiskBus::default(), read_only: false, ..DiskSettings::unusual() };
+    let interface = Interface { network: "lan".into(), ..Interface::default() };
+    let spec = map.vms.get_mut(&VmId(1)).unwrap().make_mut().spec.make_mut();
+    spec.disks[1] = VmDisk::clone(&spec.disks[1]).with_settings(disk_settings).into();
+    spec.interfaces = vec![interface.with_settings(InterfaceSettings::unusual()).into()];
+
+    let request = TemplateRequest { name: "gold".into(), ..TemplateRequest::default() };
+    let template = make_template(&map, &map.vms[&VmId(1)], &parts, &request).unwrap().template.unwrap();
+    assert_eq!(template.parts[1].settings(), disk_settings);
+    assert_eq!(template.interfaces[0].settings(), InterfaceSettings::unusual());
+
+    let mut map = finished();
+    let template = map.images.get_mut("gold").unwrap().make_mut().template.as_mut().unwrap().make_mut();
+    template.parts[1] = TemplatePart::clone(&template.parts[1]).with_settings(DiskSettings::unusual()).into();
+    let image = ImageDisk { name: "gold".into(), keeps_pools: true, full_copy: true, ..ImageDisk::default() };
+    let request = Creation {
+        name: "copy".into(),
+        uuid: 77,
+        history: 77,
+        image: Some(image),
+        pool: "default".into(),
+        is_stopped: true,
+        ..Creation::default()
+    };
+    let command = holdfast_director::vm_requests::create(&map, &request, &[]).unwrap();
+    must_apply(&mut map, command);
+    assert_eq!(map.vm_named("copy").unwrap().spec.disks[1].settings(), DiskSettings::unusual());
+}
+
+#[test]
 fn a_template_never_changes() {
     let mut map = finished();
     let set_kind = |kind| Command::Image(ImageCommand::SetKind { name: "gold".into(), kind });

@@ -52,7 +52,9 @@ fn body_format(body: &Body) -> Format {
         | Body::ReserveSpace { wanted: WantedSpace::Extent(..) | WantedSpace::Versions { .. }, .. }
         | Body::Finish { .. }
         | Body::FinishReply
-        | Body::Release { .. } | Body::ListExtents { .. } | Body::ExtentsReply { .. } => Format::OLDEST_SERVED,
+        | Body::Release { .. }
+        | Body::ListExtents { .. }
+        | Body::ExtentsReply { .. } => Format::OLDEST_SERVED,
         Body::Refused { reason } => refusal_format(reason),
         Body::ReserveSpaceReply { refusal, .. } => latest(refusal.iter().map(refusal_format)),
         Body::DigestReply { blocks, .. } => latest(blocks.iter().map(|block| content_format(&block.content))),
@@ -100,7 +102,8 @@ fn op_format(op: &SegmentOp) -> Format {
         | SegmentOp::Zero { .. }
         | SegmentOp::CompareAndWrite { .. }
         | SegmentOp::Status { .. }
-        | SegmentOp::Rewrite { .. } | SegmentOp::Unwrite { .. } => Format::OLDEST_SERVED,
+        | SegmentOp::Rewrite { .. }
+        | SegmentOp::Unwrite { .. } => Format::OLDEST_SERVED,
     }
 }
 

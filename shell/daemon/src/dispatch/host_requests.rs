@@ -5,7 +5,6 @@ use bytes::Bytes;
 use holdfast_access::{clients, login_links, token_sync, trust};
 use holdfast_backups::site::devices;
 use holdfast_backups::{folders, pictures, rehearsal, targets};
-use holdfast_cluster::FenceTarget;
 use holdfast_host::liveness::PeerWork;
 use holdfast_host::liveness::rpc::NoReply;
 use holdfast_host::membership::{members, raft_group};

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::testing::TestHost;
+use holdfast_api::ErrorKind;
 use holdfast_api::disk_spec::{DiskSpecError, MIN_DISK_BYTES};
 use holdfast_storage::disks::new_disk;
 use std::fs;

@@ -7,8 +7,8 @@ mod model;
 
 use holdfast_qemu::{CommandError, DiskSockets, Hypervisor, Process, Processes, StartError, shut_down_guest};
 use holdfast_vm::{
-    Boot, DeviceChange, DiskLimits, ExitReason, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork,
-    Lifecycle, PauseReason,
+    Boot, DeviceChange, DiskLimits, DiskSettings, ExitReason, Firmware, Launch, LaunchDisk, LaunchInterface,
+    LaunchNetwork, Lifecycle, PauseReason,
 };
 use rustix::process::{Pid, Signal};
 use serde_json::json;
@@ -339,11 +339,9 @@ impl Storage {
             slot: 0,
             export: "volume@test.1".into(),
             serial: "volume".into(),
-            read_only: false,
-            bus: holdfast_vm::DiskBus::Virtio,
+            settings: DiskSettings::default(),
             physical_block_size: Some(4096),
             reports_errors: false,
-            limits: Default::default(),
             has_pending_limits: false,
         }
     }
@@ -461,8 +459,12 @@ async fn disks_on_all_buses_get_their_limits_before_the_guest_runs_and_change_th
     let mut storage = Storage::new(&stage);
     storage.start();
     let limits = DiskLimits { iops: 500, bandwidth: 20 << 20 };
-    let disk =
-        |(slot, bus)| LaunchDisk { slot, bus, limits, serial: format!("disk-{slot}"), ..storage.disk() };
+    let disk = |(slot, bus)| LaunchDisk {
+        slot,
+        settings: DiskSettings { bus, limits, read_only: false },
+        serial: format!("disk-{slot}"),
+        ..storage.disk()
+    };
     let disks = Vec::from_iter((0..).zip([Virtio, Sata, VirtioScsi, Pvscsi, LsiSas]).map(disk));
     let added = disk((5, Virtio));
     let process =
@@ -483,11 +485,20 @@ async fn disks_on_all_buses_get_their_limits_before_the_guest_runs_and_change_th
     storage.stop();
     console.write_all(b"b").await.unwrap();
     for disk in &process.launch().disks {
-        let lifted = DeviceChange::SetLimits(LaunchDisk { limits: DiskLimits::default(), ..disk.clone() });
+        let lifted = DeviceChange::SetLimits(LaunchDisk {
+            settings: DiskSettings { limits: DiskLimits::default(), ..disk.settings },
+            ..disk.clone()
+        });
         timeout(DEADLINE, processes.change_device(&process, &lifted)).await.unwrap().unwrap();
     }
     assert_eq!(in_qemu().await, [[1 << 40; 2]; 6]);
-    assert!(process.launch().disks.iter().all(|disk| disk.limits.is_unlimited() && !disk.has_pending_limits));
+    assert!(
+        process
+            .launch()
+            .disks
+            .iter()
+            .all(|disk| disk.settings.limits.is_unlimited() && !disk.has_pending_limits)
+    );
 }
 
 #[tokio::test]

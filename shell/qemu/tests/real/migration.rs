@@ -159,7 +159,10 @@ async fn a_failed_pvscsi_request_ends_the_migration_and_not_the_guest() {
     let processes = stage.processes();
     let mut storage = Storage::new(&stage);
     storage.start();
-    let disks = vec![LaunchDisk { bus: holdfast_vm::DiskBus::Pvscsi, ..storage.disk() }];
+    let disks = vec![LaunchDisk {
+        settings: holdfast_vm::DiskSettings { bus: holdfast_vm::DiskBus::Pvscsi, ..Default::default() },
+        ..storage.disk()
+    }];
     let source = boot(&processes, Launch { disks, ..launch(1) }).await;
     let mut console = source.console().await.unwrap();
     echo(&mut console, b'a').await;

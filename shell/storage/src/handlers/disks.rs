@@ -13,8 +13,7 @@ use holdfast_api::hosts::{DeclareLost, DeclaredLost};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, DEFAULT_POOL, DiskCommand, DiskState, ObjectType,
-    SingleCommand,
+    ClusterMap, Command, DEFAULT_POOL, DiskCommand, DiskState, ObjectType, SingleCommand,
 };
 use holdfast_events::ClusterAction;
 use holdfast_host::config::LocalDisk;

@@ -109,9 +109,8 @@ async fn salvage(cx: &Context, map: &ClusterMap, volumes: BTreeSet<VolumeId>) ->
         if let Some(advice) = holdfast_health::awaited_copies_advice(map, volume.id) {
             done.losses.push(format!("A part of volume {} keeps waiting: {advice}.", volume.name));
         }
-            done.lost.extend(
-                map.ranges_without_copy(volume.id).into_iter().map(|range| show(&volume.name, range)),
-            );
+        done.lost
+            .extend(map.ranges_without_copy(volume.id).into_iter().map(|range| show(&volume.name, range)));
 
         let has_stray = map.segments_of(volume.id).any(|info| map.best_stray_copy(info).is_some());
         if has_stray {

@@ -13,8 +13,7 @@ use holdfast_api::snapshots::{
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, Holders, LeftOut, NewSnapshot, SingleCommand, SnapshotCommand,
-    Subject,
+    ClusterMap, Command, Holders, LeftOut, NewSnapshot, SingleCommand, SnapshotCommand, Subject,
 };
 use holdfast_director::delegation::check_snapshot;
 use holdfast_director::fit::Demand;

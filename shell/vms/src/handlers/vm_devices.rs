@@ -14,8 +14,8 @@ use holdfast_api::vms::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, Interface, InterfaceChange, LabelChange, NewDisk, ObjectType,
-    SingleCommand, StartGraph, StartOrderChange, Subject, VmChange, VmCommand, VmDevice, VmDiskChange,
+    ClusterMap, Command, Interface, InterfaceChange, LabelChange, NewDisk, ObjectType, SingleCommand,
+    StartGraph, StartOrderChange, Subject, VmChange, VmCommand, VmDevice, VmDiskChange,
 };
 use holdfast_director::backup_losses::by_rename;
 use holdfast_director::outlook::rule_conflicts;
@@ -75,7 +75,7 @@ pub(super) fn interface(
         mac,
         network: request.network.clone(),
         model: request.model.unwrap_or(default_model),
-        settings,
+        port: settings,
         ..Interface::default()
     })
 }
@@ -429,7 +429,7 @@ async fn change_interface(cx: &Context, name: &str, change: InterfaceChange) -> 
     let vm = show_vm(cx, &*cx.newest_map().await, name).await?;
     if let Some(interface) = vm.interfaces.iter().find(|i| i.mac == mac) {
         let network = &interface.network;
-        let settings = interface.settings_text() + model.as_str();
+        let settings = interface.settings.port_text() + model.as_str();
         cx.audit(
             VmEvent::InterfaceChanged { mac: interface.mac.clone(), network: network.clone(), settings }
                 .of(name),
@@ -495,7 +495,9 @@ async fn detach_device(
     let non_removable_model = fixed_model(current, device);
 
     let removal = match device {
-        VmDevice::Disk(volume) if to_delete.is_some() => VmCommand::DetachAndDelete { vm, volume, now: unix_seconds() },
+        VmDevice::Disk(volume) if to_delete.is_some() => {
+            VmCommand::DetachAndDelete { vm, volume, now: unix_seconds() }
+        }
         _ => VmCommand::RemoveDevice { vm, device },
     };
     cx.propose(Command::Vm(removal)).await?;

@@ -18,9 +18,7 @@ use holdfast_host::rejection::{api_error, unexpected_result};
 use holdfast_host::rpc::host_requests;
 use holdfast_host::{Shared, unix_seconds};
 use holdfast_procedures::Answer;
-use holdfast_procedures::snapshot::{
-    SnapshotAction, SnapshotError, TakeSnapshot, responsible_host,
-};
+use holdfast_procedures::snapshot::{SnapshotAction, SnapshotError, TakeSnapshot, responsible_host};
 use holdfast_types::{SnapshotId, SnapshotKind};
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -116,4 +114,3 @@ fn explain(map: &ClusterMap, subject: Subject, error: SnapshotError) -> ApiError
 
     ApiError::new(ErrorKind::Unavailable, format!("no snapshot was taken, because {reason}")).hint(hint)
 }
-

@@ -2,7 +2,6 @@
 
 use crate::self_repair::{CLIENT, IDLE, LIMIT, each, first_segment, play};
 use holdfast_alarm::Code;
-use holdfast_cluster::Format;
 use holdfast_health::{HealthFacts, problems};
 use holdfast_sim::nbd::Verb;
 use holdfast_sim::{Checker, Failure, FormatPlan, Options, World};

@@ -69,7 +69,8 @@ fn every_disk_gets_the_current_version() {
     let options = Options { format: FormatPlan::Previous, ..Options::default() };
     let mut world = World::new(&options).expect("the cluster starts");
 
-    let raised = drive(&mut world, |world| world.run_until(Duration::from_secs(10), "all disks have it", is_raised));
+    let raised =
+        drive(&mut world, |world| world.run_until(Duration::from_secs(10), "all disks have it", is_raised));
     raised.expect("a disk begins with the first version");
 }
 

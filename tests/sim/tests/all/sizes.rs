@@ -5,7 +5,7 @@ use holdfast_director::protection::HOLD_LIMIT;
 use holdfast_procedures::snapshot::SnapshotError;
 use holdfast_replication::OwnerConfig;
 use holdfast_sim::disk::disk_id;
-use holdfast_sim::{Failure, FormatPlan, Options, World};
+use holdfast_sim::{Failure, Options, World};
 use holdfast_store::testing::Cut;
 use holdfast_types::{Duration, HostId, SEGMENT_BYTES};
 
@@ -91,10 +91,7 @@ fn a_slow_snapshot_is_given_up_only_without_progress() -> Result<(), Failure> {
 
         world.take_snapshot(HOSTS[0], VOLUME_NUMBER, volume, None);
         world.run_for(HOLD_LIMIT + Duration::from_secs(1))?;
-        assert_eq!(
-            world.watch.last_snapshot,
-            None
-        );
+        assert_eq!(world.watch.last_snapshot, None);
         if stops {
             world.crash(HOSTS[1], Cut::KeepAll);
             world.crash(HOSTS[2], Cut::KeepAll);

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use syn::{Attribute, Fields, GenericArgument, Item, PathArguments, Type, UseTree};
 
 /// A mention of a type in a definition.
+#[derive(Clone)]
 pub struct Mention {
     pub path: Vec<String>,
     /// True if the value is stored with its length, so that it can gain fields.
@@ -17,7 +18,7 @@ pub struct Mention {
 }
 
 /// A struct, an enum, an alias, or a constant that may be the length of an array.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Definition {
     pub file: String,
     pub name: String,
@@ -33,6 +34,12 @@ fn text(tokens: &impl ToTokens) -> String {
 
 fn serde_attributes(all: &[Attribute]) -> String {
     String::from_iter(all.iter().filter(|it| it.path().is_ident("serde")).map(|it| format!(" {}", text(it))))
+}
+
+/// Returns the line of a field with the name that its attribute `rename` gives it.
+fn as_named_in_json(line: &str) -> String {
+    let Some((field, renamed)) = line.split_once(" #[serde(rename=\"") else { return line.into() };
+    format!("{}:{}", renamed.trim_end_matches("\")]"), field.split_once(':').map_or("", |it| it.1))
 }
 
 fn is_skipped(attributes: &[Attribute]) -> bool {
@@ -121,7 +128,23 @@ impl Source {
             let parsed = syn::parse_file(&read(&in_tree(file))).expect(file);
             parsed.items.iter().for_each(|item| source.add(file, item));
         }
+        source.expand_flattened();
         source
+    }
+
+    /// Replaces each field that JSON flattens by the fields of its type, if that is one of the settings of a device.
+    fn expand_flattened(&mut self) {
+        let is_settings = |it: &&Definition| it.file == "core/settings/src/devices.rs";
+        let settings = Vec::from_iter(self.definitions.iter().filter(is_settings).cloned());
+
+        for definition in &mut self.definitions {
+            for inner in &settings {
+                let line = format!("settings: {} #[serde(flatten)]", inner.name);
+                let Some(at) = definition.lines.iter().position(|it| *it == line) else { continue };
+                let fields = inner.lines[1..].iter().map(|field| as_named_in_json(field));
+                definition.lines.splice(at..=at, fields);
+            }
+        }
     }
 
     fn define(&mut self, file: &str, name: &syn::Ident, kind: String) -> &mut Definition {

@@ -9,6 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The lines of each type, and whether it can gain fields, by its format and label.
 type Types = BTreeMap<String, (Vec<String>, bool)>;
 
+/// Requests between hosts that are never stored, and that no host sends in a format which this build serves.
+const RETIRED: [&str; 1] = ["json shell/host Fence"];
+
 /// Returns the version that an addition to a format must raise, if there is one.
 fn version(format: &str) -> Option<u16> {
     match format {
@@ -131,7 +134,7 @@ fn every_stored_or_sent_type_has_changed_only_as_its_format_allows() {
             let lines = Vec::from_iter(paragraph.lines().map(str::trim));
             let (key, released_version) = lines[0].split_once(", version ").unwrap_or((lines[0], ""));
             let Some((new, can_grow)) = types.get(key) else {
-                faults.push(format!("{key} is gone"));
+                faults.extend((!RETIRED.contains(&key)).then(|| format!("{key} is gone")));
                 continue;
             };
             let new = Vec::from_iter(new.iter().map(String::as_str));

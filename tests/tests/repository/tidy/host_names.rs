@@ -9,7 +9,7 @@ const MAY_WRITE_NUMBERS: &[(&str, &str)] = &[
     ("core/alarm/src/names.rs", "it words the host whose name is unknown"),
     ("core/replication/", "the event log words these events anew"),
     ("core/store/", "a disk's label has only the number"),
-    ("shell/control/src/disks/new_disk.rs", "a disk's label has only the number"),
+    ("shell/storage/src/disks/new_disk.rs", "a disk's label has only the number"),
     ("shell/api/src/hosts.rs", "the placeholders of its warnings stand for the name in the request's path"),
     ("shell/consensus/", "it works below the cluster map"),
     ("shell/net/", "it works below the cluster map"),

@@ -1,7 +1,7 @@
 //! Holdfast's own log formats: a host's event log, and the daemon's text and JSON logs.
 //!
 //! The program name is `holdfast`. Rules match against the message. For an event, the message is the
-//! unmodified JSON, including `kind`, `message` and `reason`. Sources: shell/control/src/events/log/files.rs (a checksum
+//! unmodified JSON, including `kind`, `message` and `reason`. Sources: shell/host/src/events/log/files.rs (a checksum
 //! of eight hex digits, a space, JSON), and the tracing-subscriber formats configured in bin/holdfast/src/log.rs.
 
 use super::{Level, Record, record, word};

@@ -300,7 +300,7 @@ pub(crate) fn change_interface(map: &mut ClusterMap, id: VmId, change: &Interfac
 
     let old = &vm.spec.interfaces[position];
     let mut new = old.clone();
-    let Interface { network, settings, model, pending_model, .. } = new.make_mut();
+    let Interface { network, port: settings, model, pending_model, .. } = new.make_mut();
     match (change.model, vm.run) {
         (Some(wanted), Some(_)) => *pending_model = (wanted != *model).then_some(wanted),
         (Some(wanted), None) => *model = wanted,
@@ -314,7 +314,7 @@ pub(crate) fn change_interface(map: &mut ClusterMap, id: VmId, change: &Interfac
     // Add the entries of `allow` to the allowed set, and then remove those of `deny`.
     settings.allowed = &(&settings.allowed | &change.allow) - &change.deny;
 
-    if !new.is_bridged() && new.settings.rate.is_some() {
+    if !new.is_bridged() && new.port.rate.is_some() {
         return Err(CommandError::RateOnUserNetwork);
     }
     // A move to or from the built-in network plugs the adapter in again.

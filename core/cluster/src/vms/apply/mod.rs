@@ -77,7 +77,7 @@ fn make(map: &mut ClusterMap, new: &NewVm, old: Option<&Vm>) -> Outcome {
     let first_host = old.map_or(suggested, |old| old.first_host);
     let mut uefi_source = None;
     for disk in &new.disks {
-        let NewDisk { role, read_only, bus, slot, content, .. } = NewDisk::clone(disk);
+        let NewDisk { role, slot, content, .. } = NewDisk::clone(disk);
         let origin = if let Some(DiskContent::Clone(origin)) = content { Some(origin) } else { None };
         let volume = match new.import_run.as_ref().zip(slot).and_then(|(run, slot)| run.kept.get(&slot)) {
             Some(kept) => *kept,
@@ -92,10 +92,9 @@ fn make(map: &mut ClusterMap, new: &NewVm, old: Option<&Vm>) -> Outcome {
             let taken =
                 disks.iter().map(|disk| disk.slot).chain(new.disks.iter().filter_map(|disk| disk.slot));
             let slot = slot.unwrap_or_else(|| devices::free_slot(taken));
-            let limits = new.disk_limits.get(&slot).copied().unwrap_or_default();
             let outlives_vm = new.outliving_slots.contains(&slot);
-            let disk = VmDisk { volume, role, read_only, slot, bus, content, limits, ..VmDisk::default() };
-            disks.push(VmDisk { outlives_vm, ..disk }.into());
+            let placed = VmDisk { volume, role, slot, content, outlives_vm, ..VmDisk::default() };
+            disks.push(placed.with_settings(new.settings_of(disk, slot)).into());
         }
     }
 

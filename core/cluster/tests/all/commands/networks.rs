@@ -120,7 +120,7 @@ fn a_change_of_an_interface_keeps_its_other_settings() {
         change(InterfaceChange { rate: Some(rate), allow: Allowance::ALL.into(), ..Default::default() }),
     );
     ok(&mut map, change(InterfaceChange { deny: [Allowance::DhcpServer].into(), ..Default::default() }));
-    let settings = &map.vms[&VmId(1)].spec.interfaces[0].settings;
+    let settings = &map.vms[&VmId(1)].spec.interfaces[0].port;
     assert_eq!((settings.rate, settings.allowed.len()), (rate, 2));
 
     for (network, why) in [("wan", "no network named"), (USER_NETWORK, "rate limit"), ("dmz", "mail")] {

@@ -62,10 +62,10 @@ fn disk_row(disk: &VmDisk) -> [String; 5] {
     [
         disk.volume.clone(),
         show(disk.size),
-        output::api_name(&disk.bus) + &pending_text(disk.pending_bus),
+        output::api_name(&disk.settings.bus) + &pending_text(disk.pending_bus),
         state_text(disk.attaching, disk.detaching)
             + if disk.deleting { ", then deleted" } else { "" }
-            + if disk.read_only { ", read-only" } else { "" }
+            + if disk.settings.read_only { ", read-only" } else { "" }
             + &disk.limits_text().map(|limits| format!(", {limits}")).unwrap_or_default(),
         if disk.outlives_vm { "no" } else { "yes" }.into(),
     ]
@@ -75,8 +75,8 @@ fn interface_row(interface: &VmInterface) -> [String; 5] {
     [
         interface.mac.clone(),
         interface.network.clone(),
-        output::api_name(&interface.model) + &pending_text(interface.pending_model),
-        state_text(interface.attaching, interface.detaching) + &interface.settings_text(),
+        output::api_name(&interface.settings.model) + &pending_text(interface.pending_model),
+        state_text(interface.attaching, interface.detaching) + &interface.settings.port_text(),
         interface.addresses.join(", "),
     ]
 }
