@@ -18,6 +18,8 @@ as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi; }
 . "$root/tasks/demo.sh"
 . "$root/tasks/lint.sh"
 . "$root/tasks/tests.sh"
+. "$root/tasks/repeats.sh"
+. "$root/tasks/costs.sh"
 . "$root/tasks/suites.sh"
 . "$root/tasks/ansible.sh"
 . "$root/tasks/search.sh"
@@ -64,13 +66,13 @@ The servers' clocks have a third of the real speed.
 
 Development:
   test             lint, and run the unit tests, the simulator and the scenarios for the README's promises
-    --all            run all other scenarios too, as CI does
+    --all            run all other scenarios and lints too, as CI does
   test FILTER...   run the tests whose names contain FILTER, such as failover::, or a filterset of nextest, such as
                    'package(holdfast-store)'; further options, such as --no-capture, go to nextest
   test ansible     lint and test the Ansible collection (needs root); add lint, modules or role to run only those
   test SUITE       run one of the suites below
   test terraform   lint and test the provider for Terraform and OpenTofu (needs root); further words select steps
-  lint             check formatting, shell scripts, clippy, project conventions and dependencies
+  lint             check the formatting, the code in each language, the built console, conventions and dependencies
   sim              run the simulator's tests with all fixed seeds, and then new seeds
     --minutes N      time for the new seeds, which use all cores (default: 2); taskset -c 0 ./x sim uses one
   seeds            simulate only the last ten failed seeds, and then new ones; takes --minutes too

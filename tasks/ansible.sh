@@ -9,15 +9,9 @@ ansible_debian() { echo "$(target_dir)/ansible-hosts/$(own_release)-$(cksum <<<$
 
 # Provides the pinned Ansible, and a clean Debian of this machine's release, on which this machine's build runs.
 install_ansible() {
-    local at pins=integrations/ansible/tests/requirements.txt; at=$(target_dir)/ansible
     # shellcheck disable=SC2086 # a list of words
     install_packages $PACKAGE_TEST_PACKAGES python3-venv openssh-client iproute2 e2fsprogs dpkg-dev
-
-    if ! cmp -s $pins "$at/requirements.txt" || ! "$at/bin/python" -c 'import ansiblelint' 2>/dev/null; then
-        say "Installing ansible-core and ansible-lint"
-        python3 -m venv --clear "$at" && "$at/bin/pip" install -q -r $pins || fail "Ansible could not be installed"
-        cp $pins "$at/"
-    fi
+    install_python_programs "ansible-core and ansible-lint" integrations/ansible/tests/requirements.txt "$(target_dir)/ansible" ansiblelint
 
     mkdir -p "$(target_dir)/ansible-hosts"
     as_root tests/fixtures/debian/bootstrap.sh "$(own_release)" apt $ANSIBLE_HOST_PACKAGES "$(ansible_debian)" ||

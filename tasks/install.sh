@@ -3,6 +3,8 @@
 # Each function skips what is there already. No package gets to start or enable a service.
 
 readonly DENY_VERSION=0.22.3 NEXTEST_VERSION=0.9.155 NODE_VERSION=26
+# Time to wait for another apt, such as the daily update of a server that has just booted.
+readonly APT_LOCK_SECONDS=900
 readonly BUILD_PACKAGES="gcc libc6-dev libcrypt-dev libssl-dev pkg-config ca-certificates curl git"
 readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fio"
 readonly VM_PACKAGES="qemu-system-x86 ovmf swtpm syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
@@ -22,6 +24,15 @@ install_packages() {
     install_missing "$@"
 }
 
+# apt can wait for the lock of dpkg, but not for that of its lists.
+update_package_lists() {
+    local said deadline=$((SECONDS + APT_LOCK_SECONDS))
+    until said=$(as_root env LC_ALL=C apt-get update -q 2>&1); do
+        [[ $said = *"Could not get lock"* && $SECONDS -lt $deadline ]] || { say "$said" >&2; return 1; }
+        sleep 2
+    done
+}
+
 install_missing() {
     local missing=() package installed
     installed=$(dpkg-query -W -f ' ${Package}=${db:Status-Status} ')
@@ -34,8 +45,8 @@ install_missing() {
     say "Installing, without starting or enabling a service: ${missing[*]}"
     local log; log=$(mktemp)
     # Debian starts and enables the services of a new package, and needrestart restarts others. Both are kept from that.
-    if ! { as_root apt-get update -q && as_root env DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 \
-        apt-get install -q -y --no-install-recommends \
+    if ! { update_package_lists && as_root env DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 \
+        apt-get install -q -y --no-install-recommends -o DPkg::Lock::Timeout=$APT_LOCK_SECONDS \
         -o "DPkg::Path=$root/packaging/no-services:/usr/sbin:/usr/bin:/sbin:/bin" "${missing[@]}"; } >"$log" 2>&1 </dev/null; then
         grep -m 1 -B 8 -A 1 '^dpkg: error' "$log" >&2 || tail -n 5 "$log" >&2
         rm -f "$log"
@@ -55,7 +66,7 @@ install_missing() {
 # Succeeds if apt has this package. A fresh system has no package lists, so they are fetched before the answer is no.
 is_available() {
     [ -z "$(apt-cache madison "$1")" ] || return 0
-    [ -n "$(apt-cache madison dpkg)" ] || as_root apt-get update -q >/dev/null
+    [ -n "$(apt-cache madison dpkg)" ] || update_package_lists >/dev/null
     [ -n "$(apt-cache madison "$1")" ]
 }
 
@@ -110,8 +121,13 @@ install_cargo_tool() {
     rm -rf "$(target_dir)/tools"
 }
 
+# Takes conda-forge's build if it can, because compiling the tool takes minutes.
 install_deny() {
-    [ "$(cargo deny --version 2>/dev/null)" = "cargo-deny $DENY_VERSION" ] || install_cargo_tool cargo-deny $DENY_VERSION --no-default-features
+    local at; at=$(target_dir)/cargo-deny
+    PATH=$PATH:$at/bin
+    if command -v cargo-deny >/dev/null; then return 0; fi
+    command -v micromamba >/dev/null && micromamba create -q -y -p "$at" --override-channels -c conda-forge cargo-deny >/dev/null ||
+        install_cargo_tool cargo-deny $DENY_VERSION --no-default-features
 }
 
 # `cargo test` cannot replace nextest: each cluster takes its addresses from the ID of its test's process.
@@ -144,13 +160,19 @@ unpack_postfix() {
     install_packages $(cat "$at/libraries")
 }
 
+# Provides the programs $1, as the file $2 pins them, in the folder $3. $4 is a module that proves the installation whole.
+install_python_programs() {
+    local pins=$2 at=$3
+    if cmp -s "$pins" "$at/requirements.txt" && "$at/bin/python" -c "import $4" 2>/dev/null; then return 0; fi
+    install_packages python3-venv
+    say "Installing $1"
+    python3 -m venv --clear "$at" && "$at/bin/pip" install -q -r "$pins" || fail "$1 could not be installed"
+    cp "$pins" "$at/"
+}
+
 # Provides openapi-python-client, whose client a test runs against a cluster.
 install_client_generator() {
-    local at pins=tests/fixtures/python/requirements.txt; at=$(target_dir)/openapi-python-client
-    if cmp -s $pins "$at/requirements.txt" && "$at/bin/openapi-python-client" --version >/dev/null 2>&1; then return 0; fi
-    say "Installing openapi-python-client"
-    python3 -m venv --clear "$at" && "$at/bin/pip" install -q -r $pins || fail "openapi-python-client could not be installed"
-    cp $pins "$at/"
+    install_python_programs openapi-python-client tests/fixtures/python/requirements.txt "$(target_dir)/openapi-python-client" openapi_python_client
 }
 
 # Debian's own Node.js is too old.

@@ -88,7 +88,7 @@ make_package() {
     archives=${package%/*}/archives
     rm -rf "$archives"
     build_provider
-    pack_provider release "$archives"
+    pack_provider provider "$archives"
     pack_collection "$archives"
     packaging/repository.sh "$repository" "$key" "$package" "$archives"/*
 }

@@ -58,8 +58,8 @@ build_tests_and_release() {
     use_release_build holdfast-{diagnose,guard} $BACKUP_WORKER
 }
 
-# Runs the tests that the arguments select, without a retry.
-run_selected() { cargo nextest run --workspace --locked --retries 0 "$@"; }
+# Runs the tests that the arguments select.
+run_selected() { cargo nextest run --workspace --locked "$@"; }
 # Runs tests of the program $1 without nextest, whose time limits are too short for them.
 run_unlimited() { cargo test --workspace --locked --test "$1" -- --nocapture "${@:2}"; }
 require_goals() { ! grep -q '^over' "$HOLDFAST_RECORD/figures" || fail "the measurements marked 'over' missed their goals"; }

@@ -1,12 +1,10 @@
 # shellcheck shell=bash
-# The provider for Terraform and OpenTofu: `./x provider`, and its lints and tests. It is a Cargo workspace of its own.
+# The provider for Terraform and OpenTofu: `./x provider`, and its story.
 
 readonly PROVIDER=terraform-provider-holdfast PROVIDER_SOURCE=integrations/terraform
 # The folder below a home in which `tofu init` looks by itself.
 readonly PROVIDER_MIRROR=.terraform.d/plugins/holdfast.local/holdfast/holdfast
 readonly OPENTOFU_VERSION=1.11
-
-provider_cargo() { CARGO_TARGET_DIR=$(target_dir)/terraform cargo "$1" --manifest-path $PROVIDER_SOURCE/Cargo.toml "${@:2}"; }
 
 prepare_provider_build() {
     # shellcheck disable=SC2086 # a list of words
@@ -16,39 +14,24 @@ prepare_provider_build() {
 
 build_provider() {
     prepare_provider_build
-    CARGO_TARGET_DIR=$(target_dir)/terraform build $PROVIDER --release --manifest-path $PROVIDER_SOURCE/Cargo.toml
+    build $PROVIDER --profile provider --package $PROVIDER
 }
 
 # Packs the build of the profile $1 into the folder $2, under the name that `tofu init` expects.
 pack_provider() {
     local version archive
-    version=$(sed -n 's/^version = "\(.*\)"/\1/p' $PROVIDER_SOURCE/Cargo.toml)
+    version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
     archive=$2/${PROVIDER}_${version}_linux_$(dpkg --print-architecture).zip
     install_packages zip
     mkdir -p "$2"
-    zip -q -1 --junk-paths --filesync "$archive" "$(target_dir)/terraform/$1/$PROVIDER" LICENSE || fail "$archive could not be written"
+    zip -q -1 --junk-paths --filesync "$archive" "$(target_dir)/$1/$PROVIDER" LICENSE || fail "$archive could not be written"
 }
 
 install_provider() {
     [ $# = 0 ] || bad "provider takes no arguments"
     build_provider
-    pack_provider release "$HOME/$PROVIDER_MIRROR"
+    pack_provider provider "$HOME/$PROVIDER_MIRROR"
     say "Installed the provider in $HOME/$PROVIDER_MIRROR"
-}
-
-# Builds the provider and its unit tests. clippy runs as part of that (tests/rustc.sh).
-lint_provider() {
-    local warnings
-    prepare_provider_build
-    provider_cargo fmt --check || fail "not formatted; run cargo fmt in $PROVIDER_SOURCE"
-    CARGO_TARGET_DIR=$(target_dir)/terraform build $PROVIDER --all-targets --manifest-path $PROVIDER_SOURCE/Cargo.toml
-    warnings=$(provider_cargo build --all-targets --locked -q --color never 2>&1)
-    ! grep -q '^warning' <<<"$warnings" || fail "clippy found something; see the output above"
-}
-
-check_provider_dependencies() {
-    cargo deny --log-level error --manifest-path $PROVIDER_SOURCE/Cargo.toml check --hide-inclusion-graph "$@" ||
-        fail "a dependency of the provider breaks deny.toml"
 }
 
 # Provides `tofu`. Debian has no package of it.
@@ -65,9 +48,6 @@ install_opentofu() {
 # further arguments select steps of the story.
 test_provider() {
     local home; home=$(target_dir)/terraform/home
-    lint_provider
-    provider_cargo test --locked -q || return 1
-
     install_opentofu
     if ! command -v tofu >/dev/null; then
         say "$PROVIDER_SOURCE/tests/story.py: install OpenTofu or micromamba" >>"$1"
@@ -85,6 +65,6 @@ run_provider_tests() {
     lock_tests
     prepare_provider_build
     prepare_quick_tests
-    build_programs holdfast{,-guard,-diagnose,-backup-worker}
+    build_programs holdfast{,-guard,-diagnose,-backup-worker} $PROVIDER
     test_provider /dev/stderr "$@"
 }

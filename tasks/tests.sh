@@ -21,6 +21,7 @@ prepare_all_tests() {
     install_client_generator
     install_login_provider
     [ "${command_line[1]:-}" != --all ] || install_ansible
+    [ "${command_line[1]:-}" != --all ] || check_other_languages
     make_image
     # supermin needs this folder even with another kernel, and a container lacks it.
     [ -d /lib/modules ] || as_root mkdir /lib/modules
@@ -155,19 +156,6 @@ totals_of() {
         END { print p + 0, f + 0, s + 0 }'
 }
 
-# Prints the seconds for which this machine's processors have worked, and those for which they have been idle.
-machine_seconds() { awk '/^cpu / { printf "%d %d\n", ($2 + $3 + $4 + $7 + $8) / 100, ($5 + $6) / 100 }' /proc/stat; }
-
-# Prints the dearest tests. $1 is the result of machine_seconds before the first test.
-show_costs() {
-    local costs=$HOLDFAST_RECORD/costs
-    [ -s "$costs" ] || return 0
-    say "" "The dearest tests, with their daemons and guests ($costs has all):" "   CPU s   wall s"
-    LC_ALL=C sort -rn "$costs" | sed -n 1,20p
-    LC_ALL=C awk -v machine="$1 $(machine_seconds)" '{ total += $1 } END { split(machine, m)
-        printf "All tests took %d processor seconds. The machine worked for %d, and was idle for %d.\n", total, m[3] - m[1], m[4] - m[2] }' "$costs"
-}
-
 # Tests the provider and the collection at the same time, because both wait for much of it. Unlike a background
 # job, the pipeline ends at Ctrl-C.
 test_integrations() {
@@ -179,7 +167,7 @@ test_integrations() {
 }
 
 run_tests() {
-    local log failed=0 passed broken left_out skipped flaky ignored=() packages=() filter began
+    local log failed=0 passed broken left_out skipped flaky='' ignored=() packages=() filter began
     if cut -d '|' -f 1 <(suites) | grep -xF -- "${1:-}" >/dev/null; then run_suite "$@"; return; fi
     case ${1:-} in
     "" | --all) [ $# -le 1 ] || bad "test $1 takes no further arguments" ;;&
@@ -216,20 +204,25 @@ select a crate with 'package(NAME)', or a test program with 'binary(NAME)'; ./x 
     log=$(mktemp)
     began=$(machine_seconds)
     # Without a seed, property tests would try other inputs in each run.
-    PROPTEST_RNG_SEED=1 NEXTEST_TEST_THREADS=$(($(nproc) * 3)) HOLDFAST_METER=$(target_dir)/debug/holdfast-meter \
+    export PROPTEST_RNG_SEED=1
+    touch "$HOLDFAST_RECORD/timeouts"
+    NEXTEST_TEST_THREADS=$(($(nproc) * 3)) HOLDFAST_METER=$(target_dir)/debug/holdfast-meter HOLDFAST_TIMEOUTS=$HOLDFAST_RECORD/timeouts \
         cargo nextest run --workspace --locked "${ignored[@]}" -E "$filter" "${@:2}" 2>&1 | tee "$log" || failed=1
 
+    read -r passed broken left_out < <(totals_of "$log")
+    if repeat_timeouts "$HOLDFAST_RECORD/timeouts" "$broken"; then
+        flaky=$(cat "$HOLDFAST_RECORD/timeouts")
+        passed=$((passed + broken)) broken=0 failed=0
+    fi
 
     touch "$HOLDFAST_RECORD/skipped"
     [ "${1:-}" != --all ] || ignored_tests >>"$HOLDFAST_RECORD/skipped" || failed=1
     keep_what_failed
     [ "${1:-}" != --all ] || test_integrations || failed=1
 
-    read -r passed broken left_out < <(totals_of "$log")
     skipped=$(sort -u "$HOLDFAST_RECORD/skipped")
     # nextest does not count the tests of a program that its filter leaves out.
     [ "${1:-}" != --all ] || left_out=$(grep -c . <<<"$skipped" || true)
-    flaky=$(sed 's/\x1b\[[0-9;]*m//g' "$log" | grep -E '^ *FLAKY ' | sort -u || true)
     rm -f "$log"
 
     # A failed build or a crashed runner reports no failed test, so count it as one.
@@ -243,12 +236,13 @@ select a crate with 'package(NAME)', or a test program with 'binary(NAME)'; ./x 
         sort -u "$HOLDFAST_RECORD/figures"
     fi
     show_costs "$began"
+    [ "${1:-}" != --all ] || show_budgets
     if [ -s "$HOLDFAST_RECORD/wrong" ]; then
         say "" "Wrong results:"
         cat "$HOLDFAST_RECORD/wrong"
         [ "$broken" != 0 ] || broken=1
     fi
-    [ -z "$flaky" ] || say "" "Flaky tests that passed only after a timeout; fix them:" "$flaky"
+    [ -z "$flaky" ] || say "" "Flaky tests that timed out, and then passed $REPEATS times by themselves; fix them:" "$flaky"
 
     say ""
     say "$passed passed, $broken failed, $left_out skipped, $(printf '%s' "$flaky" | grep -c . || true) flaky"

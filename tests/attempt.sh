@@ -1,8 +1,5 @@
 #!/usr/bin/env bash
-# Runs one attempt of a test for nextest, and refuses a retry unless the previous attempt timed out (docs/design/build.md#timeouts).
-#
-# nextest retries every failure. This script therefore keeps the standard error of a failed attempt, and the next
-# attempt reads it first. If it shows anything but a timeout, that attempt fails without running the test.
+# Runs a test for nextest. Records its cost, and whether it has failed only by a timeout (docs/design/build.md#timeouts).
 set -uo pipefail
 
 # Words that make a panic a timeout: the tests' own mark (tests/src/wait.rs), and the timeout errors of tokio, of
@@ -10,6 +7,8 @@ set -uo pipefail
 readonly TIMEOUT='\[timeout\]|Elapsed\(\(\)\)|kind: WouldBlock|TimedOut|(: |Err\()(Unavailable|Unknown)\)?$'
 # Start of the line that reports a wrong result (tests/src/record.rs), even from another thread or after a timeout.
 readonly WRONG='^wrong result: '
+# The test programs that wait for real processes or clocks. A timeout in any other is as certain as its other failures.
+readonly WAITING='^holdfast(-(tests|powercut|api|backup|consensus|net|disk|qemu|daemon|server|host|storage|access|image-files|vms|imports|backups|observe))?(::|$)'
 
 # Prints the message of the first panic. Later panics are usually its consequences.
 first_panic() {
@@ -27,24 +26,18 @@ timed_out() {
     grep -av '^ *right: ' <<<"$panic" | grep -aE "$TIMEOUT" >/dev/null
 }
 
-# `./x test` records the cost of each attempt.
-[ -z "${HOLDFAST_METER:-}" ] || set -- "$HOLDFAST_METER" "${NEXTEST_BINARY_ID:-} ${NEXTEST_TEST_NAME:-}" "$@"
+name="${NEXTEST_BINARY_ID:-} ${NEXTEST_TEST_NAME:-}"
+[ -z "${HOLDFAST_METER:-}" ] || set -- "$HOLDFAST_METER" "$name" "$@"
 unset HOLDFAST_METER
+[[ -n ${HOLDFAST_TIMEOUTS:-} && ${NEXTEST_BINARY_ID:-} =~ $WAITING ]] || exec "$@"
 
-attempt=${NEXTEST_ATTEMPT:?} attempts=${NEXTEST_TOTAL_ATTEMPTS:?}
-[ "$attempts" -gt 1 ] || exec "$@"
-log=${TMPDIR:-/tmp}/holdfast-attempt-$(md5sum <<<"${NEXTEST_RUN_ID:?} $*" | cut -c -32)
+log=$(mktemp)
+# nextest signals the whole process group. The trap runs when the test has ended.
+trap 'printf "\n[timeout] nextest ended the test\n" >>"$log"' TERM INT
+"$@" 2>>"$log"
+status=$?
 
-if [ "$attempt" -gt 1 ] && ! timed_out; then
-    { echo "Not run again, because this failure was not a timeout:"; grep -a "$WRONG" "$log"; first_panic; } >&2
-    status=1
-else
-    : >"$log"
-    # nextest signals the whole process group. The trap runs when the test has ended.
-    trap 'printf "\n[timeout] nextest ended the test\n" >>"$log"' TERM INT
-    "$@" 2>>"$log"
-    status=$?
-    cat "$log" >&2
-fi
-if [ $status = 0 ] || [ "$attempt" = "$attempts" ]; then rm -f "$log"; fi
+cat "$log" >&2
+[ $status = 0 ] || ! timed_out || echo "$name" >>"$HOLDFAST_TIMEOUTS"
+rm -f "$log"
 exit $status

@@ -1,6 +1,6 @@
 //! Polls for a condition with a timeout, so that tests need no fixed sleeps.
 //!
-//! A test is retried only if the message of its first panic contains [`TIMEOUT_MARK`] (`tests/attempt.sh`). The
+//! A test is repeated only if the message of its first panic contains [`TIMEOUT_MARK`] (`tests/attempt.sh`). The
 //! harness also puts the mark into the errors of its clients and commands, so `expect` passes it on.
 
 use std::fmt::Display;

@@ -106,7 +106,7 @@ const ATTEMPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/attempt.sh");
 /// The environment variable that makes the next test fail in the way that it names.
 const FAILURE: &str = "HOLDFAST_TEST_FAILURE";
 
-/// Ways to fail, each with whether it permits a retry.
+/// Ways to fail, each with whether it permits a repeat.
 const FAILURES: [(&str, bool); 14] = [
     ("a wait", true),
     ("a silent server", true),
@@ -195,27 +195,44 @@ fn stop_during_a_read(code: u32) -> Report {
 }
 
 #[test]
-fn a_test_is_run_again_only_after_a_timeout() {
-    const STARTED: &str = "the test was started";
+fn only_a_timeout_is_recorded_for_a_repeat() {
     if let Ok(how) = std::env::var(FAILURE) {
-        println!("{STARTED}");
         return fail(&how);
     }
     let folder = tempfile::tempdir().expect("a folder");
-    for (how, is_retried) in FAILURES {
-        let started = [1, 2, 3].map(|attempt| {
-            let mut command = Command::new(ATTEMPT);
-            command.arg(std::env::current_exe().expect("a process knows its file")).process_group(0);
-            command.args(["--exact", &holdfast_tests::process::test_name(), "--nocapture"]);
-            command.env("NEXTEST_ATTEMPT", attempt.to_string()).env("NEXTEST_TOTAL_ATTEMPTS", "3");
-            command.env("NEXTEST_RUN_ID", how).env("TMPDIR", folder.path()).env("RUST_BACKTRACE", "0");
-            let output = command.env(FAILURE, how).env_remove("HOLDFAST_RECORD").output().expect("it runs");
-            assert!(!output.status.success(), "{how}: attempt {attempt} passed");
-            String::from_utf8_lossy(&output.stdout).contains(STARTED)
-        });
-        assert_eq!(started, [true, is_retried, is_retried], "{how}");
+    let timeouts = folder.path().join("timeouts");
+    let is_recorded = |program: &str, how: &str| {
+        let mut command = Command::new(ATTEMPT);
+        command.arg(std::env::current_exe().expect("a process knows its file")).process_group(0);
+        command.args(["--exact", &holdfast_tests::process::test_name(), "--nocapture"]);
+        command.env("NEXTEST_BINARY_ID", program).env("HOLDFAST_TIMEOUTS", &timeouts);
+        command.env("TMPDIR", folder.path()).env("RUST_BACKTRACE", "0");
+        let output = command.env(FAILURE, how).env_remove("HOLDFAST_RECORD").output().expect("it runs");
+        assert!(!output.status.success(), "{how}: it passed");
+        std::fs::remove_file(&timeouts).is_ok()
+    };
+
+    for (how, is_repeated) in FAILURES {
+        assert_eq!(is_recorded("holdfast-tests::vms", how), is_repeated, "{how}");
     }
+    assert!(!is_recorded("holdfast-sim::all", "a wait"), "the simulator's time is its own");
     assert_eq!(std::fs::read_dir(folder.path()).expect("it is there").count(), 0, "a log was left");
+}
+
+/// The function `cargo` stands for nextest. The test hangs in the repeat that `$0` names.
+#[test]
+fn a_test_that_times_out_again_fails_the_run() {
+    let script = r#"say() { :; }; . "$1/../tasks/repeats.sh"; runs=0; cargo() { [ $((++runs)) != "$0" ]; }
+        repeat_timeouts <(seq "$2" | sed 's/^/program test/') "$3" && echo "passed $runs" || echo "failed $runs""#;
+    let outcome = |hangs_in: &str, timeouts: &str, failures: &str| {
+        succeed("bash", &["-c", script, hangs_in, env!("CARGO_MANIFEST_DIR"), timeouts, failures])
+            .trim()
+            .to_owned()
+    };
+    assert_eq!(outcome("0", "2", "2"), "passed 10");
+    assert_eq!(outcome("5", "1", "1"), "failed 5");
+    assert_eq!(outcome("0", "1", "2"), "failed 0", "another test has failed");
+    assert_eq!(outcome("0", "9", "9"), "failed 0", "so many timeouts are no accident");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! `./x test soak`: runs many daemons for a long time with ordinary work, and fails if a running host is declared
 //! dead. In each round, the leader is killed and restarted, and a data directory hangs under a restarting VM.
 //!
-//! A silence that a lack of CPU time explains is counted separately, and is no failure.
+//! A silence that a lack of CPU time explains is counted separately. It is excused only if other work shares the machine.
 
 use holdfast_tests::deaths::{Death, time_of};
 use holdfast_tests::preload::FlushFaults;
@@ -40,6 +40,19 @@ struct Soak {
 
 fn setting(name: &str) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).expect("./x test soak sets the variable")
+}
+
+/// Returns true if other programs use less than a tenth of the processors. Call this while the test runs none.
+fn is_machine_idle() -> bool {
+    let ticks = || {
+        let stat = std::fs::read_to_string("/proc/stat").expect("Linux has it");
+        let all = Vec::from_iter(stat.split_whitespace().skip(1).take(8).flat_map(str::parse::<u64>));
+        (all[3] + all[4], all.iter().sum::<u64>())
+    };
+    let (idle_before, all_before) = ticks();
+    sleep(Duration::from_secs(10));
+    let (idle, all) = ticks();
+    (idle - idle_before) * 10 >= (all - all_before) * 9
 }
 
 impl Soak {
@@ -137,6 +150,7 @@ impl Soak {
 fn no_running_host_is_declared_dead() {
     let hosts = setting("HOLDFAST_SOAK_HOSTS") as usize;
     let minutes = setting("HOLDFAST_SOAK_MINUTES");
+    let was_idle = is_machine_idle();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let (flushes, environment) = FlushFaults::new(folder.path());
     let cluster = Cluster::with(Options { environment, ..Options::new(hosts) });
@@ -178,4 +192,8 @@ fn no_running_host_is_declared_dead() {
     report.assert_intact(&soak.cluster, &[1]);
     assert!(soak.deaths.len() >= rounds, "the real deaths must have been seen");
     assert_eq!(mistaken, 0, "running hosts were declared dead");
+
+    drop(soak);
+    let is_shared = !(was_idle && is_machine_idle());
+    assert!(starved == 0 || is_shared, "running hosts were declared dead on a machine that ran nothing else");
 }
