@@ -75,9 +75,14 @@ install_all_packages() {
     install_packages $BUILD_PACKAGES $CLIENT_PACKAGES $VM_PACKAGES $TEST_PACKAGES $SCENARIO_PACKAGES
     # libvirt's schema has a package of its own since Debian 13.
     if is_available libvirt-common; then install_packages libvirt-common; else install_packages libvirt0; fi
-    # guestfish needs mdadm and lvm2, whose udev rules and cron jobs start by themselves, and which rewrite the boot files.
-    # A machine that boots gets it only from its user or from CI. Without it, one test is listed as skipped.
-    [ -d /run/systemd/system ] && [ -z "${CI:-}" ] || install_packages guestfish ntfs-3g
+}
+
+# guestfish needs mdadm and lvm2, whose udev rules and cron jobs start by themselves, and which rewrite the boot files.
+# A machine that boots gets it only from its user. Without it, one test is listed as skipped.
+install_guestfish() {
+    [ -d /run/systemd/system ] || install_packages guestfish ntfs-3g
+    # supermin needs this folder even with another kernel, and a container lacks it.
+    [ -d /lib/modules ] || as_root mkdir /lib/modules
 }
 
 # ---- Rust and its tools ------------------------------------------------------------------------------------

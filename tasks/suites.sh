@@ -17,6 +17,7 @@ networks     |--minutes 60                |network_faults   |the network checks 
 guard        |                            |                 |the sensors of the guard            |200 replays of the incident with real cron, and the time to notify (15 minutes)
 guard-debian |                            |                 |the verdicts of the guard           |that Debian 12 and 13 cause no finding, and the time for 200,000 files
 guard-soak   |--minutes 60                |guard_soak       |the surveys of the guard            |the cost of a guard during migrations and backups
+guests       |                            |                 |firmware, ports or backup files     |the three dearest guests: a secret in the TPM, a hostile guest under guestfish, and the VLANs of a kernel
 preparation  |                            |guest_preparation|the preparation of imported guests  |that virt-v2v makes a Debian boot which finds no disk after its import
 console      |                            |console_rules    |the web console                     |the design rules of the console with 1,000 volumes (needs Node.js)
 upgrade      |--from last-release         |upgrade          |a format on the wire or in the map  |a rolling upgrade from the last release, or from a program, while a client writes
@@ -27,6 +28,9 @@ lab-storage  |                            |                 |packaging, iSCSI or
 lab-upgrade  |                            |                 |a format, the package or its update |that cluster update takes the lab from the last release to this build, and one host back
 services     |                            |                 |the packages that ./x installs      |that ./x starts and enables no service on a clean Debian
 '
+
+# The tests of the suite `guests`. They stay beside the scenarios whose helpers they use.
+readonly DEAREST_GUESTS='test(a_sealed_secret_survives) | test(the_files_of_a_hostile_guest) | test(the_kernels_vlans)'
 
 suites() { sed '/^$/d; s/ *|/|/g' <<<"$SUITES"; }
 
@@ -157,6 +161,12 @@ suite_guard_soak() {
     HOLDFAST_SOAK_MINUTES=${option[--minutes]} unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak \
         cargo test --workspace --locked --test suites guard_soak:: -- --ignored --nocapture
     require_goals
+}
+
+suite_guests() {
+    build_tests
+    run_selected -E "$DEAREST_GUESTS"
+    [ ! -s "$HOLDFAST_RECORD/skipped" ] || fail "skipped: $(cat "$HOLDFAST_RECORD/skipped")"
 }
 
 suite_preparation() {

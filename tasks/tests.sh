@@ -20,11 +20,13 @@ prepare_all_tests() {
     unpack_postfix
     install_client_generator
     install_login_provider
-    [ "${command_line[1]:-}" != --all ] || install_ansible
-    [ "${command_line[1]:-}" != --all ] || check_other_languages
+    if [ "${command_line[1]:-}" = --all ]; then
+        install_ansible
+        check_other_languages
+    else
+        install_guestfish
+    fi
     make_image
-    # supermin needs this folder even with another kernel, and a container lacks it.
-    [ -d /lib/modules ] || as_root mkdir /lib/modules
     say "the test guest"
     make_signed_images
     tests/fixtures/guest/make.sh "$(target_dir)/guest" || fail "the guests' initramfs could not be built; see the output above"
@@ -101,7 +103,7 @@ keep_what_failed() {
 
 # ---- selecting tests ---------------------------------------------------------------------------------------
 
-# Prints each ignored test, with the way to run it. Fails if no suite runs one of them.
+# Prints each test that a whole run leaves out, with the way to run it. Fails if no suite runs one of them.
 ignored_tests() {
     local program name suite
     cargo nextest list --workspace --locked --cargo-quiet --run-ignored only --message-format oneline |
@@ -114,6 +116,7 @@ ignored_tests() {
                 say "$program $name: HOLDFAST_BROWSER=PATH_OF_CHROMIUM ./x test --all"
             fi
         done
+    cargo nextest list --workspace --locked --cargo-quiet --message-format oneline -E "$DEAREST_GUESTS" | sed 's|$|: ./x test guests|'
 }
 
 # Prints the filter for `./x test`. Of the test programs that start other programs, it has only the promises' scenarios.
@@ -176,7 +179,7 @@ run_tests() {
         filter=$(quick_tests)
         build_tests_beside prepare_quick_tests ;;
     --all)
-        filter='not binary(suites)'
+        filter="not (binary(suites) | $DEAREST_GUESTS)"
         use_browser
         build_tests "${packages[@]}" ;;
     terraform) run_provider_tests "${@:2}"; return ;;

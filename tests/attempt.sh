@@ -8,7 +8,7 @@ readonly TIMEOUT='\[timeout\]|Elapsed\(\(\)\)|kind: WouldBlock|TimedOut|(: |Err\
 # Start of the line that reports a wrong result (tests/src/record.rs), even from another thread or after a timeout.
 readonly WRONG='^wrong result: '
 # The test programs that wait for real processes or clocks. A timeout in any other is as certain as its other failures.
-readonly WAITING='^holdfast(-(tests|powercut|api|backup|consensus|net|disk|qemu|daemon|server|host|storage|access|image-files|vms|imports|backups|observe))?(::|$)'
+readonly WAITING='^holdfast(-(tests|powercut|api|backup|consensus|net|disk|qemu|daemon|server|host|storage|access|image-files|vms|imports|backups|observe|operations|cli))?(::|$)'
 
 # Prints the message of the first panic. Later panics are usually its consequences.
 first_panic() {
