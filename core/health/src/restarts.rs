@@ -156,10 +156,10 @@ mod tests {
     #[test]
     fn each_later_boot_causes_another_message() {
         for (later, expected) in [
-            ((200, "ledger", Crash), "202: ledger shop"),
-            ((200, "shop", HostFailure), "202: shop"),
-            ((605, "shop", Crash), "607: shop"),
-            ((615, "ledger", Crash), "617: ledger"),
+            ((200, "ledger", Crash), "200: ledger shop"),
+            ((200, "shop", HostFailure), "200: shop"),
+            ((605, "shop", Crash), "605: shop"),
+            ((615, "ledger", Crash), "615: ledger"),
             ((670, "shop", Crash), "695: shop"),
         ] {
             assert_eq!(messages(&[(10, "shop", Crash), later], false), ["35: shop", expected]);

@@ -6,6 +6,7 @@
 use crate::{Allowance, DiskBus, DiskLimits, InterfaceModel, PortSettings, Rate, USER_NETWORK};
 use serde::{Deserialize, Serialize};
 
+/// Everything that an operator sets on a VM's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskSettings {
     pub bus: DiskBus,
@@ -25,6 +26,7 @@ impl DiskSettings {
     }
 }
 
+/// Everything that an operator sets on a VM's network interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterfaceSettings {
     pub model: InterfaceModel,

@@ -31,6 +31,7 @@ const COOKIE: &str = "__Host-holdfast";
 /// Maximum length of a signed session. Browsers drop a cookie of more than 4096 bytes.
 const MAX_SIGNED_BYTES: usize = 3900;
 
+/// The content of the console's cookie.
 #[derive(Serialize, Deserialize)]
 pub struct Session {
     holder: Holder,
@@ -39,6 +40,7 @@ pub struct Session {
     id: u64,
 }
 
+/// The party that has logged in.
 #[derive(Serialize, Deserialize)]
 pub enum Holder {
     Link(ConsoleUser),

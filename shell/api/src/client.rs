@@ -74,11 +74,6 @@ struct Encoded {
     body: Vec<u8>,
 }
 
-/// A successful response.
-pub(crate) struct Answer {
-    pub(crate) body: Bytes,
-}
-
 impl Encoded {
     fn new<P, Q: Serialize, B: Serialize, A>(
         endpoint: &Endpoint<P, Q, B, A>,
@@ -237,13 +232,13 @@ impl Client {
     /// Asks the question of a dangerous request, and sends the request. The answer lists the accepted `losses`.
     async fn confirm_and_exchange(&self, request: Encoded, risk: Risk) -> Result<Bytes, ApiError> {
         let Some(confirm) = self.confirm.as_ref().filter(|_| !self.is_dry_run) else {
-            return Ok(self.exchange(request).await?.body);
+            return self.exchange(request).await;
         };
 
         let mut losses: Vec<String> = Vec::new();
         if risk.dangers.iter().any(Danger::needs_dry_run) {
             let mut plan: Map<String, Value> =
-                parse(&self.clone().dry_run().exchange(request.clone()).await?.body)?;
+                parse(&self.clone().dry_run().exchange(request.clone()).await?)?;
             losses = plan
                 .remove("losses")
                 .map_or(Ok(losses), serde_json::from_value)
@@ -253,7 +248,7 @@ impl Client {
             confirm(&question)?;
         }
 
-        let answer = self.exchange(request).await?.body;
+        let answer = self.exchange(request).await?;
         if losses.is_empty() {
             return Ok(answer);
         }
@@ -263,11 +258,11 @@ impl Client {
         Ok(Value::Object(answer).to_string().into())
     }
 
-    pub(crate) async fn get(&self, path: String) -> Result<Answer, ApiError> {
+    pub(crate) async fn get(&self, path: String) -> Result<Bytes, ApiError> {
         self.exchange(Encoded { verb: Verb::Get, path, query: String::new(), body: Vec::new() }).await
     }
 
-    async fn exchange(&self, request: Encoded) -> Result<Answer, ApiError> {
+    async fn exchange(&self, request: Encoded) -> Result<Bytes, ApiError> {
         loop {
             match self.exchange_once(request.clone()).await {
                 Err(error) if error.kind == ErrorKind::Unfinished => (self.show_progress)(&error.message),
@@ -276,10 +271,10 @@ impl Client {
         }
     }
 
-    async fn exchange_once(&self, request: Encoded) -> Result<Answer, ApiError> {
+    async fn exchange_once(&self, request: Encoded) -> Result<Bytes, ApiError> {
         let answer = async {
             let (response, _connection) = self.request(request, None).await?;
-            Ok(Answer { body: collect(response.into_body()).await? })
+            collect(response.into_body()).await
         };
         timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| {
             ApiError::new(ErrorKind::Unknown, format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))

@@ -8,6 +8,7 @@ use holdfast_settings::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The settings of a disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ShownDiskSettings {
     /// The bus through which the guest sees the disk.
@@ -39,6 +40,7 @@ impl ShownDiskSettings {
     }
 }
 
+/// The settings of a network interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ShownInterfaceSettings {
     /// Network adapter model.

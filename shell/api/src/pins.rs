@@ -133,8 +133,8 @@ impl Client {
 
         let answer = self.get(path_text(&format!("/v1/{collection}/{{}}"), [sent])).await?;
         if let Some(pins) = &self.pins {
-            pins.record(collection, text, &parse(&answer.body)?);
+            pins.record(collection, text, &parse(&answer)?);
         }
-        Ok(answer.body)
+        Ok(answer)
     }
 }

@@ -423,12 +423,13 @@ mod tests {
         control.stop().await;
         drop(control);
         // Check that the vote was persisted.
-        let file = std::fs::File::open(dir.path().join("control.redb")).expect("the database");
-        // Wait for the file lock, which is released when the database closes. Wait on another thread, because
-        // this thread must still drop the tasks that keep the database open.
-        let closed = tokio::task::spawn_blocking(move || file.lock()).await.expect("no panic");
-        closed.expect("its thread lets go of it");
-        let opened = crate::store::open(dir.path(), HostId(2)).expect("it opens");
+        let opened = loop {
+            match crate::store::open(dir.path(), HostId(2)) {
+                // This thread must still drop the tasks that keep the database open.
+                Err(crate::StoreError::InUse { .. }) => tokio::time::sleep(Duration::from_millis(5)).await,
+                opened => break opened.expect("it opens"),
+            }
+        };
         drop(opened.pair);
         assert_eq!(opened.loaded.vote, Some(Vote::new_committed(7, 1)));
 

@@ -429,7 +429,7 @@ fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupErr
         options.disks.iter().try_for_each(new_disk::check_for_unit)?;
     }
     let claimed =
-        options.disks.iter().map(|spec| new_disk::claim(&spec, options.wipe)).collect::<Result<_, _>>()?;
+        options.disks.iter().map(|spec| new_disk::claim(spec, options.wipe)).collect::<Result<_, _>>()?;
 
     // Something that accepts a connection there already uses the daemon's port.
     let address = config(options).host_address();

@@ -5,7 +5,7 @@ use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// One value of each type. A feature's handlers and its service meet here, so no lower layer has to name that state.
+/// A store with one value of each type. A feature's handlers and its service meet here, so no lower layer has to name that state.
 #[derive(Default)]
 pub struct States(Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>);
 

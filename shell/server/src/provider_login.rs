@@ -218,9 +218,9 @@ impl Visit {
 
         // A host without a majority may not know that a grant was removed.
         let is_read_only = host.confirmed_map().await.is_err();
-        let signed = start_session(&host, self.admit(identity)?, is_read_only)?;
+        let signed = start_session(host, self.admit(identity)?, is_read_only)?;
         if goal.token {
-            return Ok(web::token_page(&personal_token(&host, signed).await.token));
+            return Ok(web::token_page(&personal_token(host, signed).await.token));
         }
         // The browser withholds the new cookie from this redirect. The page needs none, and its own requests have it.
         Ok(redirect(&goal.next, &signed.cookie()))

@@ -47,6 +47,7 @@ impl Cluster {
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let (request, body) = read_request(&stream);
+                let request = with_name(request, &responses);
                 let mut received = received.lock();
                 let earlier = received.iter().filter(|(other, _)| *other == request).count();
                 let found = responses.iter().filter(|(other, _)| *other == request).take(earlier + 1).last();
@@ -118,6 +119,20 @@ fn read_request(stream: &UnixStream) -> (String, Value) {
     let mut body = vec![0; length.unwrap_or(0)];
     reader.read_exact(&mut body).unwrap();
     (head[0].trim_end_matches(" HTTP/1.1").into(), serde_json::from_slice(&body).unwrap_or_default())
+}
+
+/// Replaces `id:ID` in a request by the name of the recorded object.
+fn with_name(request: String, responses: &[(&str, &str)]) -> String {
+    let replace = |request: String, (recorded, response): &(&str, &str)| {
+        let object: Value = serde_json::from_str(&response["200 ".len()..]).unwrap();
+        match recorded.strip_prefix("GET ").and_then(|path| path.rsplit_once('/')) {
+            Some((list, name)) => {
+                request.replace(&format!("{list}/id%3A{}", object["id"]), &format!("{list}/{name}"))
+            }
+            None => request,
+        }
+    };
+    responses.iter().fold(request, replace)
 }
 
 /// Adds the settings that a recorded VM lacks, so that a new setting needs no new recording.

@@ -11,7 +11,8 @@ const PACE: Duration = Duration::from_millis(50);
 pub fn start(script: &mut Script, pace: Duration) {
     script.call(|o: &mut Owner, now: Time, out: &mut Vec<OwnerOutput>| o.start_check(now, pace, out));
     for host in Vec::from_iter(script.fakes.keys().copied()) {
-        if let Some(&Body::ListExtents { number }) = script.fakes[&host].received.last() {
+        let request = script.fakes[&host].received.iter().rfind(|it| matches!(it, Body::ListExtents { .. }));
+        if let Some(&Body::ListExtents { number }) = request {
             let extents = (0..=holdfast_types::DISCARD_EXTENT.0).map(ExtentIndex).collect();
             script.reply_from(host, Body::ExtentsReply { number, extents });
         }
@@ -204,9 +205,7 @@ fn a_check_skips_a_copy_that_is_known_to_lack_data() {
     setting.fake(2).incomplete_since = Some(Lsn(0));
     let mut script = setting.start();
     start(&mut script, Duration::ZERO);
-    let digest = BlockDigest { block: BlockIndex(0), lsn: Lsn(1), content: BlockContent::Good(5) };
-    answer_with(&mut script, 0, |host| if host == 2 { Vec::new() } else { vec![digest] });
-    for (extent, host) in (1..SEGMENT_EXTENTS).flat_map(|extent| [(extent, 1), (extent, 3)]) {
+    for (extent, host) in (0..SEGMENT_EXTENTS).flat_map(|extent| [(extent, 1), (extent, 3)]) {
         let number = digest_request(&script, host, extent).expect("the whole copies are asked");
         script.reply_from(host, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
     }

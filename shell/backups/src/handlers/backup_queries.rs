@@ -9,6 +9,7 @@ use holdfast_host::request::context::BackupQueries;
 use holdfast_types::VmId;
 use std::sync::Arc;
 
+/// The implementation of [`BackupQueries`].
 pub struct Queries;
 
 impl BackupQueries for Queries {

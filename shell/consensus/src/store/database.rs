@@ -1,4 +1,4 @@
-//! One database file, behind the version of redb that may write it.
+//! A database file, behind the version of redb that may write it.
 //!
 //! redb 5 reads the files of redb 2, but does not promise the reverse. Holdfast 0.2 has redb 2, so that version writes
 //! until the upgrade is confirmed. The empty file [`UPGRADED`] then records that redb 5 has taken over.
@@ -12,7 +12,7 @@ use std::path::Path;
 
 pub(super) const UPGRADED: &str = "control.upgraded";
 
-/// One change in a transaction.
+/// A change in a transaction.
 pub(super) enum Change<'a> {
     Put(&'a str, &'a [u8]),
     Remove(&'a str),

@@ -12,7 +12,6 @@ use holdfast_store::DiskIdentity;
 use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock, SuperblockError};
 use holdfast_types::{BLOCK_BYTES, DiskId};
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::{fs, io};
 use thiserror::Error;
 
@@ -131,7 +130,7 @@ pub fn claim(spec: &DiskSpec, wipe: bool) -> Result<ClaimedDisk, DiskRefused> {
     if holdfast_host::system::unit::is_inside() {
         check_for_unit(spec)?;
     }
-    let existing = lock_and_check(spec, wipe).map_err(|reason| refused(&spec, reason))?;
+    let existing = lock_and_check(spec, wipe).map_err(|reason| refused(spec, reason))?;
     Ok(ClaimedDisk { spec: spec.clone(), existing })
 }
 

@@ -28,7 +28,6 @@ use holdfast_vm::Seed;
 use layered_copy::LayeredCopy;
 use sources::{Offers, Source, disk_key};
 use std::path::PathBuf;
-use tokio::io::AsyncReadExt;
 
 /// The extension of the temporary file of a task or an upload.
 const TEMPORARY: &str = "part";

@@ -8,13 +8,12 @@
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{ClusterMap, Command, CommandResult, DiskCommand, Format, HostCommand, NewHost};
-use holdfast_consensus::*;
+use holdfast_consensus::{StoppedControl, StoreError, *};
 use holdfast_director::LeaderTimeouts;
 use holdfast_liveness::{DetectorConfig, PathConfig};
 use holdfast_types::*;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -202,9 +201,9 @@ impl Cluster {
         drop(host.wire);
         host.runtime.shutdown_timeout(Duration::from_secs(2));
         // The writer thread holds the file lock until the host's last task is dropped.
-        File::open(&self.database(n)[0])
-            .and_then(|file| file.lock())
-            .expect("the database can be waited for");
+        while matches!(StoppedControl::open(&self.host_dir(n), HostId(n)), Err(StoreError::InUse { .. })) {
+            std::thread::sleep(Duration::from_millis(5));
+        }
     }
 
     /// Waits until host `n` accepts a new heartbeat from host `from`.

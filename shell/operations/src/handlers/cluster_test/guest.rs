@@ -183,13 +183,13 @@ impl Test {
         let disk = own.ok_or_else(|| Finding::failed("somebody removed the VM's second disk"))?.volume;
         let snapshot = CreateSnapshot { name: Some(SNAPSHOT.into()), description: None };
         create_snapshot(host.clone(), SubjectType::Vm, vm.name.clone(), snapshot).await?;
-        act(&host, vm.name.clone(), VmAction::Stop).await?;
-        wait_for_exit(&host, vm.id, "stopped by the test").await?;
+        act(host, vm.name.clone(), VmAction::Stop).await?;
+        wait_for_exit(host, vm.id, "stopped by the test").await?;
         write_test_data(&host.shared, &[disk]).await?;
         let was_written = has_test_data(&host.shared, disk).await?;
         // The sessions of the test itself may not have ended yet, and no other client needs these disks.
         let request = Rollback { force: true, ..Rollback::default() };
-        self.finish(begin_rollback(&host, Subject::Vm(vm.id), SNAPSHOT, request).await?).await?;
+        self.finish(begin_rollback(host, Subject::Vm(vm.id), SNAPSHOT, request).await?).await?;
         match was_written && !has_test_data(&host.shared, disk).await? {
             true => Ok(Finding::ok("the disk returned to its snapshot")),
             false => Err(Finding::new(
