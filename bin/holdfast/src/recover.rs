@@ -59,7 +59,12 @@ pub fn run(command: Recover, context: &Context) -> Result<(), Failure> {
 }
 
 fn survivor((host, position): &(String, String)) -> Result<(String, RaftPosition), ApiError> {
-    let invalid = |error| ApiError::new(ErrorKind::Invalid, format!("invalid --survivor {host}: {error}"));
+    let invalid = |error| {
+        ApiError::new(
+            ErrorKind::Invalid,
+            format!("'{host}={position}' is no HOST=POSITION for --survivor: {error}"),
+        )
+    };
     Ok((host.clone(), position.parse().map_err(invalid)?))
 }
 

@@ -352,7 +352,7 @@ export type Events = { items: (Event)[]; next: string; unreachable_hosts: (numbe
 export type Evidence = { at_ms: number; host: number; host_name: string; source: Source; text: string; };
 
 /** An explanation of what happened to a virtual machine, volume, host or cluster, and why. The field names match the report of `holdfast diagnose`. */
-export type Explanation = { advice: (string)[]; at_ms?: number | null; causes: (Claim)[]; contradictions: (Claim)[]; headline: string; missing_evidence: (MissingEvidence)[]; other_faults: (string)[]; timeline: (Claim)[]; verdict: Verdict2; };
+export type Explanation = { advice: (string)[]; at_ms?: number | null; causes: (Claim)[]; contradictions: (Claim)[]; headline: string; missing_evidence: (MissingEvidence)[]; other_faults: (string)[]; timeline: (Claim)[]; verdict: Verdict; };
 
 /** A secret that the operator must change. */
 export type ExposedSecret = { advice: string; what: string; };
@@ -859,7 +859,7 @@ export type Template = { boot: (BootDevice)[]; cdroms: (string)[]; cores_per_soc
 export type TemplateDisk = { bandwidth_limit?: number | null; bus: DiskBus; iops_limit?: number | null; read_only: boolean; size: number; volume: string; };
 
 /** A network interface of a template. It has no MAC address, because each virtual machine gets its own. */
-export type TemplateInterface = { model: InterfaceModel; network: string; };
+export type TemplateInterface = { allowed: (Allowance)[]; down: boolean; model: InterfaceModel; network: string; rate?: number | null; };
 
 /** A request to test the cluster. */
 export type TestCluster = { image: string; memory?: number | null; uefi?: boolean; };
@@ -868,7 +868,7 @@ export type TestCluster = { image: string; memory?: number | null; uefi?: boolea
 export type TestReport = { rows: (TestRow)[]; step?: string | null; };
 
 /** The result of one check. */
-export type TestRow = { advice: string; check: string; result: string; subject: string; verdict: Verdict; };
+export type TestRow = { advice: string; check: string; result: string; subject: string; verdict: Verdict2; };
 
 /** A small picture of a virtual machine's screen. */
 export type Thumbnail = { base64: string; };
@@ -933,11 +933,11 @@ export type UserList = { items: (User)[]; next?: string | null; revision: number
 /** The built-in network `user`. Its guests reach public addresses, DNS at their host's name servers, and these ranges. */
 export type UserNetwork = { ranges: (string)[]; wide_vms: (string)[]; };
 
-/** The outcome of a check. - `ok`: The check passed. - `skipped`: The check could not be made. - `warning`: The cluster works, but slower or less safely than it could. - `failed`: The cluster is not ready for use. */
-export type Verdict = "ok" | "skipped" | "warning" | "failed";
-
 /** Whether a cause is known. - `cause-found`: The evidence shows the cause. - `nothing-conclusive`: The evidence is inconclusive. */
-export type Verdict2 = "cause-found" | "nothing-conclusive";
+export type Verdict = "cause-found" | "nothing-conclusive";
+
+/** The outcome of a check. - `ok`: The check passed. - `skipped`: The check could not be made. - `warning`: The cluster works, but slower or less safely than it could. - `failed`: The cluster is not ready for use. */
+export type Verdict2 = "ok" | "skipped" | "warning" | "failed";
 
 /** A request to read a backup back. */
 export type VerifyBackup = { backup?: string | null; };

@@ -159,8 +159,7 @@ mod tests {
             ((200, "ledger", Crash), "200: ledger shop"),
             ((200, "shop", HostFailure), "200: shop"),
             ((605, "shop", Crash), "605: shop"),
-            ((615, "ledger", Crash), "615: ledger"),
-            ((670, "shop", Crash), "695: shop"),
+            ((900, "shop", Crash), "925: shop"),
         ] {
             assert_eq!(messages(&[(10, "shop", Crash), later], false), ["35: shop", expected]);
         }

@@ -27,6 +27,7 @@ const EVACUATE_AFTER_SECONDS: u64 = 3600;
 const LOCALIZE_AFTER_SECONDS: u64 = 3600;
 const SCRUB_EVERY_SECONDS: u64 = 7 * 24 * 3600;
 
+/// The options of the daemon.
 #[derive(clap::Args)]
 pub struct Run {
     /// Log output format

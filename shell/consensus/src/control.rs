@@ -5,13 +5,11 @@ use crate::group::Group;
 use crate::network::{Peers, Transport};
 use crate::pace::Pace;
 use crate::pre_vote::PreVotes;
-use crate::raft_types::{Raft, host_id, raft_id};
+use crate::raft_types::{Proposal, Raft, RaftMetrics, TypeConfig, host_id, raft_id};
 use crate::recover::GroupGeneration;
 use crate::state_machine::StateMachine;
 use crate::store::{DatabaseDamage, Loaded, LogStore, StoreError, WriteMonitor, Writer, put_both_aside};
-use crate::wire::{
-    Fault, MAX_APPEND_ENTRIES, MAX_COMMAND_BYTES, MAX_MESSAGE_BYTES, Request, Response, SNAPSHOT_CHUNK_BYTES,
-};
+use crate::wire::{Fault, MAX_APPEND_ENTRIES, MAX_COMMAND_BYTES, MAX_MESSAGE_BYTES, Request, Response};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{
@@ -19,7 +17,10 @@ use holdfast_cluster::{
 };
 use holdfast_director::LeaderSearch;
 use holdfast_types::{ClusterId, HostId};
-use openraft::error::{InitializeError, InstallSnapshotError, RaftError};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, ForwardReason, InitializeError, RaftError};
+use openraft::raft::linearizable_read::LinearizerOption;
+use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{BasicNode, Config, ServerState, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -98,7 +99,7 @@ pub enum StartError {
     Timings(#[from] openraft::ConfigError),
     /// openraft failed to start because the log or snapshot is unusable.
     #[error("the control plane could not start: {0}")]
-    Library(#[from] openraft::error::Fatal<u64>),
+    Library(Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// A snapshot of the Raft state, for status output and metrics.
@@ -130,6 +131,7 @@ pub struct ControlMetrics {
 pub struct Control {
     host: HostId,
     pub(crate) raft: Raft,
+    raft_metrics: WatchReceiverOf<TypeConfig, RaftMetrics>,
     pub(crate) peers: Peers,
     timings: Timings,
     damage: Option<DatabaseDamage>,
@@ -140,6 +142,7 @@ pub struct Control {
     pub(crate) pre_votes: Arc<PreVotes>,
     pub(crate) following: Arc<crate::stalled::Following>,
     pub(crate) rooms: Arc<crate::rooms::Rooms>,
+    pub(crate) arrival: Arc<parking_lot::Mutex<crate::transfer::Arrival>>,
     /// The sender that publishes new cluster maps to the watch channel `peers.map`.
     pub(crate) map_sender: watch::Sender<Arc<ClusterMap>>,
 }
@@ -174,12 +177,14 @@ impl Control {
             let writing = writer.monitor();
             let log = LogStore::new(writer, loaded);
             let raft_config = Arc::new(raft_config(&timings, host).validate()?);
-            let raft = Raft::new(raft_id(host), raft_config, peers.clone(), log.clone(), machine).await?;
+            let raft = Raft::new(raft_id(host), raft_config, peers.clone(), log.clone(), machine).await;
+            let raft = raft.map_err(|e| StartError::Library(e.into()))?;
 
             let queue = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
             let pre_votes = Arc::new(PreVotes::new(log));
             let control = Self {
                 host,
+                raft_metrics: raft.metrics(),
                 raft,
                 peers,
                 timings,
@@ -190,6 +195,7 @@ impl Control {
                 pre_votes,
                 following: Arc::default(),
                 rooms: Arc::default(),
+                arrival: Arc::default(),
                 map_sender: shown,
             };
 
@@ -267,20 +273,44 @@ impl Control {
         map.cluster != ClusterId::default() && map.format < Format::OLDEST_SERVED
     }
 
+    /// Returns the state of Raft. Do not keep it across an `await`.
+    pub(crate) fn raft_metrics(&self) -> watch::Ref<'_, RaftMetrics> {
+        self.raft_metrics.borrow_watched()
+    }
+
+    /// Waits for a state of Raft. Returns false if Raft has stopped.
+    pub(crate) async fn wait_for_metrics(&self, is_reached: impl Fn(&RaftMetrics) -> bool) -> bool {
+        let mut metrics = self.raft.metrics();
+        while !is_reached(&metrics.borrow_and_update()) {
+            if metrics.changed().await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Returns true once a majority has confirmed that this host leads, and the map has every committed command.
+    pub(crate) async fn confirm_lead(&self) -> bool {
+        // The followers answer only after the flushes that they have begun.
+        let patience = self.timings.election_max + self.proposal_delay();
+        let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(patience);
+        self.raft.ensure_linearizable(option).await.is_ok()
+    }
+
     /// Returns the leader, as far as this host knows.
     pub fn leader(&self) -> Option<HostId> {
-        self.raft.metrics().borrow().current_leader.map(host_id)
+        self.raft_metrics().current_leader.map(host_id)
     }
 
     /// Returns true if this host believes that it is the leader.
     pub fn is_leader(&self) -> bool {
-        self.raft.metrics().borrow().state == ServerState::Leader
+        self.raft_metrics().state == ServerState::Leader
     }
 
     /// Starts an election at once. The voters still wait for the leader's lease to expire.
     pub(crate) async fn elect(&self) {
         // This fails only if Raft has stopped.
-        let _ = self.raft.trigger().elect().await;
+        let _ = self.raft.trigger().elect(false).await;
     }
 
     /// Returns true if this host has a log, which means that it was admitted to a Raft group.
@@ -311,8 +341,7 @@ impl Control {
 
     pub fn metrics(&self) -> ControlMetrics {
         let voters = BTreeSet::from_iter(self.voter_sets().into_iter().flatten());
-        let metrics = self.raft.metrics();
-        let m = metrics.borrow();
+        let m = self.raft_metrics();
         let membership = m.membership_config.membership();
         ControlMetrics {
             term: m.current_term,
@@ -322,7 +351,7 @@ impl Control {
             leader: m.current_leader.map(host_id),
             is_leader: m.state == ServerState::Leader,
             voters: voters.into_iter().collect(),
-            learners: membership.learner_ids().map(host_id).collect(),
+            learners: membership.non_write_voter_ids().map(host_id).collect(),
             joint: membership.get_joint_config().len() > 1,
             failed: m.running_state.as_ref().err().map(ToString::to_string),
         }
@@ -462,17 +491,15 @@ impl Control {
         if Instant::now() + 3 * LEADER_RETRY_DELAY >= deadline {
             return None;
         }
-        let mut metrics = self.raft.metrics();
-        let before = metrics.borrow().current_leader;
-        let other = metrics.wait_for(|m| m.current_leader != before && m.current_leader.is_some());
+        let before = self.raft_metrics().current_leader;
+        let other = self.wait_for_metrics(|m| m.current_leader != before && m.current_leader.is_some());
         // A re-elected leader does not show up as a change, so always retry after a short delay.
         let _ = timeout(LEADER_RETRY_DELAY, other).await;
         Some(())
     }
 
     pub(crate) fn listed_address(&self, host: HostId) -> String {
-        let metrics = self.raft.metrics();
-        let m = metrics.borrow();
+        let m = self.raft_metrics();
         let listed = m.membership_config.membership().get_node(&raft_id(host));
         listed.map(|n| n.addr.clone()).unwrap_or_default()
     }
@@ -538,17 +565,9 @@ impl Control {
         let _queued = is_for_raft.then(|| self.queue.try_acquire());
 
         match request {
-            Request::Append(rpc) => {
-                self.raft.append_entries(rpc).await.map_or_else(|_| stopped(), Response::Append)
-            }
-            Request::Vote(rpc) => self.raft.vote(rpc).await.map_or_else(|_| stopped(), Response::Vote),
-            Request::Snapshot(rpc) => match self.raft.install_snapshot(rpc).await {
-                Ok(answer) => Response::Snapshot(answer),
-                Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(m))) => {
-                    Response::SnapshotMismatch(m)
-                }
-                Err(RaftError::Fatal(_)) => stopped(),
-            },
+            Request::Append(request) => self.answer_append(request).await,
+            Request::Vote(request) => self.answer_vote(request).await,
+            Request::Snapshot(chunk) => self.answer_chunk(chunk).await,
             // Report success for a repeated readmission, because this host already participates in the group.
             Request::Readmit { .. } => Response::MemberChanged,
             Request::Elect => {
@@ -590,17 +609,23 @@ impl Control {
                 let limit = self.proposal_timeout();
                 let write = tokio::spawn(async move {
                     let _turn = turn;
-                    timeout(limit, raft.client_write(command)).await
+                    timeout(limit, raft.client_write(Proposal(command))).await
                 });
                 match write.await {
                     Ok(Ok(Ok(written))) => Response::Proposed(written.data),
+                    // openraft takes no command while a majority's last answer is older than its lease.
+                    Ok(Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(refusal)))))
+                        if refusal.reason == ForwardReason::LeaseExpired =>
+                    {
+                        Response::NotLeader
+                    }
                     // This host accepted the command as the leader, so the log entry may still be committed.
                     _ => Response::Unknown,
                 }
             }
-            Request::ReadIndex => match self.raft.ensure_linearizable().await {
-                Ok(_) => Response::ReadIndex(self.peers.map.borrow().version),
-                Err(_) => Response::NotLeader,
+            Request::ReadIndex => match self.confirm_lead().await {
+                true => Response::ReadIndex(self.peers.map.borrow().version),
+                false => Response::NotLeader,
             },
             Request::Map { than } => self.lead_map(than).await,
             Request::MapChunk { version, offset } => self.following.chunk(version, offset),
@@ -685,9 +710,10 @@ fn raft_config(timings: &Timings, host: HostId) -> Config {
         election_timeout_max: ms(timings.election_max),
         // Elections are enabled only after this host has won a pre-vote.
         enable_elect: false,
+        // The leader keeps running when a follower has lost entries that it acknowledged. `network.rs` reports that follower.
+        allow_log_reversion: Some(true),
         max_payload_entries: MAX_APPEND_ENTRIES,
         install_snapshot_timeout: ms(SNAPSHOT_CHUNK_TIMEOUT),
-        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_interval(timings, host)),
         max_in_snapshot_log_to_keep: timings.snapshot_every / 2,
         replication_lag_threshold: timings.snapshot_every * 2,

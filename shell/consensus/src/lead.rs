@@ -1,7 +1,7 @@
 //! Leadership transfer, used before a planned stop or when the leader is slow or deaf (receives no
 //! heartbeats).
 //!
-//! openraft 0.9 has no transfer message, so this module combines other features. Voters reject all candidates
+//! Not every release knows openraft's transfer message, so this module combines other features. Voters reject all candidates
 //! until the leader's lease expires, counted from its last append. The leader therefore stops its Raft
 //! heartbeats but keeps serving. After a full lease without appends, it asks the follower with the longest
 //! log to start an election.
@@ -10,7 +10,7 @@
 //! would instead cost the lease plus a random delay.
 
 use crate::Control;
-use crate::raft_types::{host_id, raft_id};
+use crate::raft_types::{LogId, host_id, raft_id};
 use crate::wire::Request;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::HostState;
@@ -52,14 +52,13 @@ impl Control {
     async fn wait_for_lease_expiry(&self) -> bool {
         let lease = self.timings().election_max + MARGIN;
         let end = Instant::now() + QUIET_WITHIN;
-        let mut metrics = self.raft.metrics();
         while self.is_leader() && Instant::now() + lease <= end {
-            let last = metrics.borrow_and_update().last_log_index;
-            let other = metrics.wait_for(|m| m.last_log_index != last || m.state != ServerState::Leader);
+            let last = self.raft_metrics().last_log_index;
+            let other = self.wait_for_metrics(|m| m.last_log_index != last || m.state != ServerState::Leader);
             match timeout(lease, other).await {
                 Err(_) => return true,
-                Ok(Ok(_)) => {}
-                Ok(Err(_)) => return false,
+                Ok(true) => {}
+                Ok(false) => return false,
             }
         }
         false
@@ -76,9 +75,8 @@ impl Control {
         let address = self.peers.address(successor, &self.listed_address(successor));
         let asked = self.peers.call(successor, address, &Request::Elect, ELECTED_WITHIN).await;
         let me = self.host();
-        let mut metrics = self.raft.metrics();
-        let other = metrics.wait_for(|m| m.current_leader.is_some_and(|leader| host_id(leader) != me));
-        asked.is_ok() && timeout(ELECTED_WITHIN, other).await.is_ok_and(|known| known.is_ok())
+        let other = self.wait_for_metrics(|m| m.current_leader.is_some_and(|leader| host_id(leader) != me));
+        asked.is_ok() && timeout(ELECTED_WITHIN, other).await == Ok(true)
     }
 
     /// Returns a reachable voter other than this host and `not_to`. Prefers a fast disk, then the longest log.
@@ -91,7 +89,7 @@ impl Control {
     }
 
     /// Returns the last entry that a follower has stored, as far as this leader knows.
-    fn stored_log(&self, follower: HostId) -> Option<openraft::LogId<u64>> {
-        *self.raft.metrics().borrow().replication.as_ref()?.get(&raft_id(follower))?
+    fn stored_log(&self, follower: HostId) -> Option<LogId> {
+        *self.raft_metrics().replication.as_ref()?.get(&raft_id(follower))?
     }
 }

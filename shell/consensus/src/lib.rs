@@ -37,6 +37,7 @@ mod state_machine;
 mod store;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod transfer;
 mod wire;
 
 pub use blocking::blocking;

@@ -7,14 +7,14 @@
 use crate::Control;
 use crate::control::{ResponseAction, stopped};
 use crate::group::MembershipStatus;
-use crate::raft_types::{host_id, raft_id};
+use crate::raft_types::{TypeConfig, host_id, raft_id};
 use crate::recover::GroupGeneration;
+use crate::wire::raft::AppendEntriesRequest;
 use crate::wire::{Fault, Request, Response};
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_director::{MAX_VOTERS, VoterSwap};
 use holdfast_types::HostId;
-use openraft::error::{ClientWriteError, RaftError};
-use openraft::raft::AppendEntriesRequest;
+use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Control {
 
     /// Returns the sets of voters in this host's log.
     pub(crate) fn logged_voter_sets(&self) -> Vec<BTreeSet<HostId>> {
-        let membership = self.raft.metrics().borrow().membership_config.clone();
+        let membership = self.raft_metrics().membership_config.clone();
         membership
             .membership()
             .get_joint_config()
@@ -78,12 +78,11 @@ impl Control {
 
     /// Returns the non-voters whose logs are current. The result is empty except on the leader.
     pub fn voter_candidates(&self) -> Vec<HostId> {
-        let metrics = self.raft.metrics();
-        let m = metrics.borrow();
+        let m = self.raft_metrics();
         let end = |id: &u64| Some(m.replication.as_ref()?.get(id).copied()??.index + MAX_LAG);
         m.membership_config
             .membership()
-            .learner_ids()
+            .non_write_voter_ids()
             .filter(|id| end(id) >= m.last_log_index)
             .map(host_id)
             .collect()
@@ -171,9 +170,8 @@ impl Control {
     pub fn has_left(&self, host: HostId, wait: Duration) -> BoxFuture<'_, bool> {
         async move {
             let id = raft_id(host);
-            let mut metrics = self.raft.metrics();
-            let gone = metrics.wait_for(|m| m.membership_config.membership().get_node(&id).is_none());
-            timeout(wait, gone).await.is_ok_and(|known| known.is_ok())
+            let gone = self.wait_for_metrics(|m| m.membership_config.membership().get_node(&id).is_none());
+            timeout(wait, gone).await == Ok(true)
         }
         .boxed()
     }
@@ -219,7 +217,7 @@ impl Control {
     }
 
     /// Adds a host to the Raft group as a learner, and promotes it if `votes` is true and the group has room for a voter.
-    /// Raft changes its voters through a joint configuration of the old and new set, so `lead_end_joint` completes a
+    /// Raft may change its voters through a joint configuration of the old and new set, so `lead_end_joint` completes a
     /// change that was interrupted.
     async fn add_member(&self, host: u64, address: String, votes: bool) -> Response {
         let has_lost_state = self.peers_with_lost_state().borrow().contains(&host_id(host));
@@ -279,10 +277,10 @@ impl Control {
         // Confirm with a majority that this host still leads and that the peer is no longer a member. A
         // deposed leader must not readmit the peer, because the current leader may still count it as a
         // member.
-        if self.raft.ensure_linearizable().await.is_err() || self.is_member(host) {
+        if !self.confirm_lead().await || self.is_member(host) {
             return Response::NotLeader;
         }
-        let vote = self.raft.metrics().borrow().vote;
+        let vote = self.raft_metrics().vote;
         let request = Request::Readmit { nonce, vote };
         match self.peers.call(host_id(host), address, &request, self.proposal_timeout()).await {
             Ok(Response::MemberChanged) => {
@@ -314,7 +312,7 @@ impl Control {
         let append =
             AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         if !matches!(self.peers.group.admits(group).await, Ok(true))
-            || self.raft.append_entries(append).await.is_err()
+            || !matches!(self.answer_append(append).await, Response::Append(_))
         {
             return stopped();
         }
@@ -323,21 +321,18 @@ impl Control {
     }
 
     fn is_member(&self, host: u64) -> bool {
-        let metrics = self.raft.metrics();
-        let m = metrics.borrow();
+        let m = self.raft_metrics();
         m.membership_config.membership().get_node(&host).is_some()
     }
 
     fn is_voter(&self, host: u64) -> bool {
-        let metrics = self.raft.metrics();
-        let m = metrics.borrow();
+        let m = self.raft_metrics();
         m.membership_config.membership().voter_ids().any(|id| id == host)
     }
 
     /// Returns true if the host is a voter and remains one after any voter change in progress.
     fn is_in_newest_voter_set(&self, host: u64) -> bool {
-        let metrics = self.raft.metrics();
-        let m = metrics.borrow();
+        let m = self.raft_metrics();
         m.membership_config
             .membership()
             .get_joint_config()
@@ -346,11 +341,12 @@ impl Control {
     }
 }
 
-fn member_answer(result: Result<(), RaftError<u64, ClientWriteError<u64, BasicNode>>>) -> Response {
+fn member_answer(result: Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>>) -> Response {
     match result {
         Ok(()) => Response::MemberChanged,
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Response::NotLeader,
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_))) => Response::Fault(Fault::Busy),
+        Err(RaftError::APIError(_)) => Response::Unknown,
         Err(RaftError::Fatal(_)) => stopped(),
     }
 }
@@ -358,10 +354,10 @@ fn member_answer(result: Result<(), RaftError<u64, ClientWriteError<u64, BasicNo
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft_types::Vote;
+    use crate::wire::raft::VoteRequest;
     use crate::{ControlConfig, Timings, Transport, TransportError, TransportFault};
     use bytes::Bytes;
-    use openraft::Vote;
-    use openraft::raft::VoteRequest;
     use std::path::Path;
     use std::sync::Arc;
 

@@ -1,22 +1,26 @@
 //! Implements openraft's network interface on top of the caller's [`Transport`].
 
 use crate::codec;
+use crate::control::stopped;
 use crate::group::Group;
 use crate::pace::Pace;
-use crate::raft_types::{LogId, TypeConfig, host_id};
+use crate::raft_types::{LogId, Snapshot, TypeConfig, Vote, host_id};
 use crate::runtime::MAX_RPC_TIME;
+use crate::transfer::chunks;
+use crate::wire::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
+    VoteRequest, VoteResponse,
+};
 use crate::wire::{Fault, MAX_MESSAGE_BYTES, Request, Response};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_cluster::ClusterMap;
 use holdfast_types::HostId;
-use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
-use openraft::{AnyError, BasicNode};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::v2::RaftNetworkV2;
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
+use openraft::raft::{AppendError, AppendResult, SnapshotResponse};
+use openraft::{BasicNode, OptionalSend};
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
@@ -68,8 +72,6 @@ pub(crate) enum CallError {
     Codec(#[from] codec::CodecError),
     #[error("the message is too long: {0} bytes")]
     TooLong(usize),
-    #[error("unexpected response: {0:?}")]
-    Unexpected(Box<Response>),
 }
 
 impl CallError {
@@ -163,12 +165,7 @@ pub(crate) struct Peer {
 const BACKOFF: Duration = Duration::from_millis(150);
 
 impl Peer {
-    #[expect(clippy::result_large_err, reason = "openraft chooses the type of the error")]
-    async fn ask<E: std::error::Error>(
-        &self,
-        request: Request,
-        option: &RPCOption,
-    ) -> Result<Response, RPCError<u64, BasicNode, E>> {
+    async fn ask(&self, request: Request, option: &RPCOption) -> Result<Response, RPCError<TypeConfig>> {
         let to = host_id(self.target);
         let address = self.peers.address(to, &self.listed);
         // A late vote still counts. An append must end soon, because openraft waits for it when the members change.
@@ -179,16 +176,14 @@ impl Peer {
         let answer = self.peers.call(to, address, &request, limit).await;
         answer.map_err(|e| RPCError::Unreachable(Unreachable::new(&e)))
     }
-}
 
-impl Peer {
     /// Tracks the last entry that the follower acknowledged, and reports if the follower later lacks an
     /// acknowledged entry. Under a single leader, a follower's log must only grow.
     fn track_append_response(
         &mut self,
         before: Option<LogId>,
         last: Option<LogId>,
-        answer: &AppendEntriesResponse<u64>,
+        answer: &AppendEntriesResponse,
     ) {
         match answer {
             AppendEntriesResponse::Success => self.acknowledged = self.acknowledged.max(last),
@@ -202,61 +197,123 @@ impl Peer {
     }
 }
 
-fn unexpected<E: std::error::Error>(response: Response) -> RPCError<u64, BasicNode, E> {
-    match response {
-        // The peer cannot serve the request now. Report it as unreachable, so that openraft backs off.
-        Response::Fault(fault) => {
-            RPCError::Unreachable(Unreachable::new(&AnyError::error(format!("{fault:?}"))))
-        }
-        other => RPCError::Network(NetworkError::new(&CallError::Unexpected(Box::new(other)))),
-    }
+/// Reports a peer that cannot serve a request as unreachable, so that openraft backs off.
+fn unexpected(response: &Response) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::from_string(format!("{response:?}")))
 }
 
-impl RaftNetwork<TypeConfig> for Peer {
+impl RaftNetworkV2<TypeConfig> for Peer {
+    type SnapshotData = Vec<u8>;
+
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
+        rpc: openraft::raft::AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        let before = rpc.prev_log_id;
-        let last = rpc.entries.last().map(|entry| entry.log_id);
-        match self.ask(Request::Append(rpc), &option).await? {
-            Response::Append(answer) => {
-                self.track_append_response(before, last.or(before), &answer);
-                Ok(answer)
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let openraft::raft::AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = rpc;
+        let last = entries.last().map(|entry| entry.log_id).or(prev_log_id);
+        let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
+        let response = self.ask(Request::Append(request), &option).await?;
+        let Response::Append(answer) = &response else { return Err(unexpected(&response)) };
+
+        self.track_append_response(prev_log_id, last, answer);
+        Ok(match answer {
+            AppendEntriesResponse::Success => Ok(last),
+            AppendEntriesResponse::PartialSuccess(upto) => Ok(*upto),
+            AppendEntriesResponse::HigherVote(vote) => Err(AppendError::HigherVote(*vote)),
+            AppendEntriesResponse::Conflict => {
+                let log_id = prev_log_id.ok_or_else(|| unexpected(&response))?;
+                Err(AppendError::Conflict { log_id, hint: None })
             }
-            other => Err(unexpected(other)),
-        }
+        })
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        rpc: InstallSnapshotRequest<TypeConfig>,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, RPCError<u64, BasicNode, RaftError<u64, InstallSnapshotError>>>
-    {
-        match self.ask(Request::Snapshot(rpc), &option).await? {
-            Response::Snapshot(answer) => Ok(answer),
-            Response::SnapshotMismatch(mismatch) => {
-                let error = RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch));
-                Err(RPCError::RemoteError(RemoteError::new(self.target, error)))
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let transfer = async {
+            for chunk in chunks(vote, &snapshot) {
+                match self.ask(Request::Snapshot(chunk), &option).await? {
+                    Response::Snapshot(answer) if answer.vote > vote => return Ok(answer.vote),
+                    Response::Snapshot(_) => {}
+                    other => return Err(unexpected(&other)),
+                }
             }
-            other => Err(unexpected(other)),
+            Ok(vote)
+        };
+
+        tokio::select! {
+            vote = transfer => Ok(SnapshotResponse { vote: vote? }),
+            closed = cancel => Err(closed.into()),
         }
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<u64>,
+        rpc: openraft::raft::VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        match self.ask(Request::Vote(rpc), &option).await? {
-            Response::Vote(answer) => Ok(answer),
-            other => Err(unexpected(other)),
+    ) -> Result<openraft::raft::VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let request = VoteRequest { vote: rpc.vote, last_log_id: rpc.last_log_id };
+        match self.ask(Request::Vote(request), &option).await? {
+            Response::Vote(VoteResponse { vote, vote_granted, last_log_id }) => {
+                Ok(openraft::raft::VoteResponse { vote, vote_granted, last_log_id })
+            }
+            other => Err(unexpected(&other)),
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(BACKOFF))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(BACKOFF)))
+    }
+}
+
+impl crate::Control {
+    /// Passes a leader's append to Raft.
+    pub(crate) async fn answer_append(&self, request: AppendEntriesRequest) -> Response {
+        let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = request;
+        let last = entries.last().map(|entry| entry.log_id).or(prev_log_id);
+        let rpc = openraft::raft::AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
+
+        Response::Append(match self.raft.append_entries(rpc).await {
+            Ok(Ok(stored)) if stored == last => AppendEntriesResponse::Success,
+            Ok(Ok(stored)) => AppendEntriesResponse::PartialSuccess(stored),
+            Ok(Err(AppendError::Conflict { .. })) => AppendEntriesResponse::Conflict,
+            Ok(Err(AppendError::HigherVote(vote))) => AppendEntriesResponse::HigherVote(vote),
+            Err(_) => return stopped(),
+        })
+    }
+
+    /// Passes a candidate's request to Raft.
+    pub(crate) async fn answer_vote(&self, VoteRequest { vote, last_log_id }: VoteRequest) -> Response {
+        match self.raft.vote(openraft::raft::VoteRequest::new(vote, last_log_id)).await {
+            Ok(openraft::raft::VoteResponse { vote, vote_granted, last_log_id }) => {
+                Response::Vote(VoteResponse { vote, vote_granted, last_log_id })
+            }
+            Err(_) => stopped(),
+        }
+    }
+
+    /// Keeps a chunk of a leader's snapshot, and passes the snapshot to Raft after the last one.
+    pub(crate) async fn answer_chunk(&self, chunk: InstallSnapshotRequest) -> Response {
+        let vote = chunk.vote;
+        let own = self.raft_metrics().vote;
+        // A deposed leader must not disturb the transfer of its successor.
+        if own > vote {
+            return Response::Snapshot(InstallSnapshotResponse { vote: own });
+        }
+
+        let added = self.arrival.lock().add(chunk);
+        match added {
+            Ok(None) => Response::Snapshot(InstallSnapshotResponse { vote: own }),
+            Ok(Some(snapshot)) => match self.raft.install_full_snapshot(vote, snapshot).await {
+                Ok(answer) => Response::Snapshot(InstallSnapshotResponse { vote: answer.vote }),
+                Err(_) => stopped(),
+            },
+            Err(mismatch) => Response::SnapshotMismatch(mismatch),
+        }
     }
 }

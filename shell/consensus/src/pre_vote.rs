@@ -1,4 +1,4 @@
-//! Holds pre-votes, which openraft 0.9 lacks. Its election timer is switched on only while [`Candidacy`] allows it.
+//! Holds pre-votes, which also weigh slow disks and rooms. openraft's election timer is switched on only while [`Candidacy`] allows it.
 
 use crate::Control;
 use crate::control::SNAPSHOT_CHUNK_TIMEOUT;
@@ -7,6 +7,7 @@ use crate::wire::{Request, Response};
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_director::{Candidacy, is_majority};
 use holdfast_types::{HostId, Time};
+use openraft::Instant as _;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -66,7 +67,7 @@ impl Control {
     /// Records that a leader was heard, if the request comes from a current leader.
     pub(crate) fn note_leader(&self, from: HostId, request: &Request) {
         // A deposed leader may not have learnt of the new term, and must not hold up the next election.
-        let term = self.raft.metrics().borrow().current_term;
+        let term = self.raft_metrics().current_term;
         let is_current = request.vote().is_some_and(|vote| vote.leader_id.term >= term);
         if is_current && matches!(request, Request::Append(_) | Request::Snapshot(_)) {
             self.with_tie_break(|tie_break, now| tie_break.leader_heard(now, from));
@@ -83,7 +84,7 @@ impl Control {
     /// Answers the pre-vote of another host.
     pub(crate) async fn answer_pre_vote(&self, candidate: HostId) -> Response {
         let objects = !self.supports(candidate).await;
-        let since_majority = self.raft.metrics().borrow().millis_since_quorum_ack.map(Duration::from_millis);
+        let since_majority = self.raft_metrics().last_quorum_acked.map(|at| at.elapsed());
         let leads = self.is_leader()
             && !self.yields_lead()
             && since_majority.is_some_and(|since| {

@@ -187,7 +187,7 @@ impl StoppedControl {
         let id = raft_id(self.host);
         let address = map.hosts.get(&self.host).map(|n| n.address.clone()).unwrap_or_default();
         let members = BTreeMap::from([(id, BasicNode::new(address))]);
-        let alone = Membership::new(vec![BTreeSet::from([id])], members);
+        let alone = Membership::new(vec![BTreeSet::from([id])], members).expect("the voter is a member");
         self.state.membership = StoredMembership::new(Some(last), alone);
         let data = codec::encode_in(self.state.map.format, &*self.state.map)
             .map_err(|e| StoreError::Corrupt { path: self.dir.clone(), what: e.to_string() })?;

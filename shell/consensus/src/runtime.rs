@@ -1,16 +1,17 @@
 //! The runtime of openraft: tokio without its short time limits (docs/design/control-plane.md#slow-system-disks).
 //!
-//! openraft 0.9 gives an append as long as its heartbeat interval, and a vote as long as its election timeout. Both
-//! include the peer's flush, so a slow disk would look dead. `network.rs` sets the real limits.
+//! openraft gives a vote as long as its election timeout. That includes the peer's flush, so a slow disk would look dead.
+//! `network.rs` sets the real limits.
 
-use openraft::{AsyncRuntime, OptionalSend, TokioRuntime as Tokio};
+use openraft::{AsyncRuntime, OptionalSend};
+use openraft_rt_tokio::TokioRuntime as Tokio;
 use std::time::Duration;
 
 /// The longest time for which a request waits for a peer.
 pub(crate) const MAX_RPC_TIME: Duration = Duration::from_secs(10);
 
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct PatientRuntime;
+#[derive(Debug)]
+pub(crate) struct PatientRuntime(Tokio);
 
 impl AsyncRuntime for PatientRuntime {
     type JoinError = <Tokio as AsyncRuntime>::JoinError;
@@ -20,9 +21,10 @@ impl AsyncRuntime for PatientRuntime {
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
     type ThreadLocalRng = <Tokio as AsyncRuntime>::ThreadLocalRng;
-    type OneshotSender<T: OptionalSend> = <Tokio as AsyncRuntime>::OneshotSender<T>;
-    type OneshotReceiver<T: OptionalSend> = <Tokio as AsyncRuntime>::OneshotReceiver<T>;
-    type OneshotReceiverError = <Tokio as AsyncRuntime>::OneshotReceiverError;
+    type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
+    type Watch = <Tokio as AsyncRuntime>::Watch;
+    type Oneshot = <Tokio as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <Tokio as AsyncRuntime>::Mutex<T>;
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(limit: Duration, future: F) -> Self::Timeout<R, F> {
         Tokio::timeout(limit.max(MAX_RPC_TIME), future)
@@ -52,7 +54,10 @@ impl AsyncRuntime for PatientRuntime {
     fn thread_rng() -> Self::ThreadLocalRng {
         Tokio::thread_rng()
     }
-    fn oneshot<T: OptionalSend>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
-        Tokio::oneshot()
+    fn new(threads: usize) -> Self {
+        Self(Tokio::new(threads))
+    }
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
+        self.0.block_on(future)
     }
 }

@@ -70,7 +70,7 @@ impl Following {
         let mut offers = self.offers();
         Response::Map(offers.get_mut(&version).filter(|(all, _)| offset < all.len()).map(|(all, read_at)| {
             *read_at = Instant::now();
-            let end = all.len().min(offset + SNAPSHOT_CHUNK_BYTES as usize);
+            let end = all.len().min(offset + SNAPSHOT_CHUNK_BYTES);
             MapChunk { version, bytes: all.slice(offset..end), is_last: end == all.len() }
         }))
     }
@@ -116,13 +116,13 @@ impl Control {
     /// Returns true if this host's database is stalled and there are other voters to rely on.
     pub(crate) fn is_stalled(&self) -> bool {
         self.writing.stall_reason(STALLED_AFTER).is_some()
-            && self.raft.metrics().borrow().membership_config.voter_ids().count() > 1
+            && self.raft_metrics().membership_config.voter_ids().count() > 1
     }
 
     /// Returns the voters. There are two sets while they change. A stalled host's log misses such changes, so it believes
     /// the leader's heartbeats.
     pub fn voter_sets(&self) -> Vec<BTreeSet<HostId>> {
-        let term = self.raft.metrics().borrow().current_term;
+        let term = self.raft_metrics().current_term;
         let heard =
             self.is_stalled().then(|| self.following.leader()).flatten().filter(|leader| leader.term >= term);
         heard.map_or_else(|| self.logged_voter_sets(), |leader| leader.voter_sets)

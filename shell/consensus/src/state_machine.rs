@@ -5,13 +5,14 @@
 
 use crate::blocking::blocking;
 use crate::codec;
-use crate::raft_types::{Entry, LogId, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
+use crate::raft_types::{Entry, LogId, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::stalled::publish_map;
 use crate::store::{StoredSnapshot, Writer};
+use futures::{Stream, TryStreamExt};
 use holdfast_cluster::{ClusterMap, CommandError, CommandResult};
-use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StorageIOError};
-use std::io::Cursor;
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use std::io;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -35,7 +36,9 @@ impl State {
         self.applied = Some(entry.log_id);
         match entry.payload {
             EntryPayload::Blank => Ok(CommandResult::Done),
-            EntryPayload::Normal(command) => holdfast_cluster::apply(Arc::make_mut(&mut self.map), command),
+            EntryPayload::Normal(Proposal(command)) => {
+                holdfast_cluster::apply(Arc::make_mut(&mut self.map), command)
+            }
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
                 Ok(CommandResult::Done)
@@ -45,13 +48,7 @@ impl State {
 
     /// Returns the metadata for a snapshot of this state.
     pub(crate) fn meta(&self) -> SnapshotMeta {
-        let index = self.applied.map_or(0, |id| id.index);
-        SnapshotMeta {
-            last_log_id: self.applied,
-            last_membership: self.membership.clone(),
-            // Snapshots with the same ID have the same content, because the log index determines the map.
-            snapshot_id: format!("{index}-{}", self.map.version),
-        }
+        SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }
     }
 }
 
@@ -77,29 +74,35 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = Builder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.state.applied, self.state.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Result<CommandResult, CommandError>>, StorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
+        let (entries, responders): (Vec<_>, Vec<_>) = entries.try_collect().await?;
         let mut state = std::mem::take(&mut self.state);
         let map_sender = self.map_sender.clone();
         let (state, replies) = blocking(move || {
-            let replies = entries.into_iter().map(|entry| state.apply(entry)).collect();
+            let replies = Vec::from_iter(entries.into_iter().map(|entry| state.apply(entry)));
             publish_map(&map_sender, &state.map);
             (state, replies)
         })
         .await;
         self.writer.note_format(state.map.format);
         self.state = state;
-        Ok(replies)
+
+        for (responder, reply) in responders.into_iter().zip(replies) {
+            if let Some(responder) = responder {
+                responder.send(reply);
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -111,19 +114,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
-        Ok(Box::new(Cursor::new(Vec::new())))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError> {
-        let snapshot = StoredSnapshot { meta: meta.clone(), data: snapshot.into_inner() };
-        let fault = |e: &codec::CodecError| StorageIOError::read_snapshot(Some(meta.signature()), e);
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Vec<u8>) -> io::Result<()> {
+        let snapshot = StoredSnapshot { meta: meta.clone(), data };
         let (state, snapshot) = blocking(move || (State::from_snapshot(Some(&snapshot)), snapshot)).await;
-        let state = state.map_err(|e| fault(&e))?;
+        let state = state.map_err(io::Error::other)?;
         store(&self.writer, &self.snapshot, snapshot, true).await?;
         let replaced = std::mem::replace(&mut self.state, state);
         publish_map(&self.map_sender, &self.state.map);
@@ -132,7 +126,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         Ok(self.snapshot.lock().clone().map(to_raft_snapshot))
     }
 }
@@ -146,10 +140,11 @@ pub(crate) struct Builder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
-        let fault = |e: &codec::CodecError| StorageIOError::write_snapshot(Some(self.meta.signature()), e);
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let map = self.map.clone();
-        let data = blocking(move || codec::encode_in(map.format, &*map)).await.map_err(|e| fault(&e))?;
+        let data = blocking(move || codec::encode_in(map.format, &*map)).await.map_err(io::Error::other)?;
         let snapshot = StoredSnapshot { meta: self.meta.clone(), data };
         store(&self.writer, &self.current, snapshot.clone(), false).await?;
         Ok(to_raft_snapshot(snapshot))
@@ -159,19 +154,16 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 /// Flushes a snapshot to disk and then makes it the current one. The order matters, because openraft purges
 /// the log entries that the current snapshot covers. With `replaces_log`, these entries are purged in the
 /// same transaction.
-#[expect(clippy::result_large_err, reason = "openraft chooses the type of the error")]
 async fn store(
     writer: &Writer,
     current: &parking_lot::Mutex<Option<StoredSnapshot>>,
     snapshot: StoredSnapshot,
     replaces_log: bool,
-) -> Result<(), StorageError> {
+) -> io::Result<()> {
     let last = snapshot.meta.last_log_id;
-    let signature = Some(snapshot.meta.signature());
     let (bytes, snapshot) = blocking(move || (snapshot.encode(), snapshot)).await;
-    let bytes = bytes.map_err(|e| StorageIOError::write_snapshot(signature.clone(), &e))?;
-    let stored = writer.put_snapshot(last, bytes, replaces_log).await;
-    stored.map_err(|e| StorageIOError::write_snapshot(signature, &e))?;
+    let bytes = bytes.map_err(io::Error::other)?;
+    writer.put_snapshot(last, bytes, replaces_log).await?;
     // A newer snapshot may have arrived while this one was being built. Keep the newer one, as the writer
     // does on disk.
     let mut current = current.lock();
@@ -181,6 +173,6 @@ async fn store(
     Ok(())
 }
 
-fn to_raft_snapshot(snapshot: StoredSnapshot) -> Snapshot<TypeConfig> {
-    Snapshot { meta: snapshot.meta, snapshot: Box::new(Cursor::new(snapshot.data)) }
+fn to_raft_snapshot(snapshot: StoredSnapshot) -> Snapshot {
+    Snapshot { meta: snapshot.meta, snapshot: snapshot.data }
 }

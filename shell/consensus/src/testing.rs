@@ -2,17 +2,17 @@
 
 use crate::codec::{decode, decode_message, encode, encode_message};
 use crate::heartbeat::{Beat, HeartbeatStatus};
-use crate::raft_types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
+use crate::raft_types::{Entry, LogId, Proposal, StoredMembership, Vote};
 use crate::recover::GroupGeneration;
+use crate::wire::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, ChunkMeta, InstallSnapshotRequest, InstallSnapshotResponse,
+    SnapshotMismatch, SnapshotSegmentId, VoteRequest, VoteResponse,
+};
 use crate::wire::{Request, Response};
 use holdfast_cluster::{ClusterMap, Command, CommandError, Format};
 use holdfast_types::{HostId, ProcessIncarnation};
-use openraft::error::SnapshotMismatch;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
-use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership};
+use openraft::vote::leader_id_adv::CommittedLeaderId;
+use openraft::{BasicNode, EntryPayload, Membership};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A kind of value that a host receives from another host.
@@ -40,12 +40,14 @@ pub fn reencode(kind: Received, bytes: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns an encoded value of each kind.
 pub fn samples(command: Command, map: &ClusterMap) -> [(Received, Vec<u8>); 4] {
-    let members = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, BasicNode::new("n1"))]));
-    let entries = [EntryPayload::Membership(members), EntryPayload::Normal(command)];
+    let members = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, BasicNode::new("n1"))]))
+        .expect("the voter has an address");
+    let first = LogId::new(CommittedLeaderId { term: 0, node_id: 0 }, 0);
+    let entries = [EntryPayload::Membership(members), EntryPayload::Normal(Proposal(command))];
     let append = Request::Append(AppendEntriesRequest {
         vote: Vote::new_committed(7, 1),
-        prev_log_id: Some(LogId::default()),
-        entries: entries.map(|payload| Entry { log_id: LogId::default(), payload }).into(),
+        prev_log_id: Some(first),
+        entries: entries.map(|payload| Entry { log_id: first, payload }).into(),
         leader_commit: None,
     });
 
@@ -79,9 +81,10 @@ pub fn describe(kind: Received, bytes: &[u8]) -> Option<String> {
 /// Returns each message whose layout openraft defines. The fields have different values, to reveal swapped fields.
 pub fn raft_samples() -> Vec<(Received, Vec<u8>)> {
     let vote = Vote::new_committed(7, 2);
-    let at = |index| LogId::new(CommittedLeaderId::new(6, 3), index);
-    let members = Membership::new(vec![BTreeSet::from([4])], BTreeMap::from([(4, BasicNode::new("h4"))]));
-    let meta = SnapshotMeta {
+    let at = |index| LogId::new(CommittedLeaderId { term: 6, node_id: 3 }, index);
+    let members = Membership::new(vec![BTreeSet::from([4])], BTreeMap::from([(4, BasicNode::new("h4"))]))
+        .expect("the voter has an address");
+    let meta = ChunkMeta {
         last_log_id: Some(at(10)),
         last_membership: StoredMembership::new(Some(at(9)), members),
         snapshot_id: "10-8".into(),
@@ -105,7 +108,10 @@ pub fn raft_samples() -> Vec<(Received, Vec<u8>)> {
         Response::Append(AppendEntriesResponse::HigherVote(vote)),
         Response::Vote(VoteResponse { vote, vote_granted: false, last_log_id: Some(at(18)) }),
         Response::Snapshot(InstallSnapshotResponse { vote }),
-        Response::SnapshotMismatch(SnapshotMismatch { expect: ("a", 19).into(), got: ("b", 20).into() }),
+        Response::SnapshotMismatch(SnapshotMismatch {
+            expect: SnapshotSegmentId { id: "a".into(), offset: 19 },
+            got: SnapshotSegmentId { id: "b".into(), offset: 20 },
+        }),
     ];
 
     let requests = requests.iter().map(|it| (Received::Request, encode_message(GroupGeneration(5), it)));

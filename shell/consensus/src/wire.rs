@@ -1,12 +1,13 @@
-//! Messages between control plane hosts: openraft's RPCs, and requests forwarded to the leader. Each exchange
+//! Messages between control plane hosts: Raft's own, and requests forwarded to the leader. Each exchange
 //! is one request and one response, encoded by codec.rs.
 
-use crate::raft_types::{LogId, TypeConfig, Vote, entry_format};
+pub(crate) mod raft;
+
+use crate::raft_types::{LogId, Vote, entry_format};
 use holdfast_cluster::{Command, CommandError, CommandResult, Format};
-use openraft::error::SnapshotMismatch;
-use openraft::raft::{
+use raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
+    SnapshotMismatch, VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 
@@ -18,16 +19,16 @@ pub(crate) const MAX_COMMAND_BYTES: usize = 256 << 10;
 /// Maximum number of log entries per append.
 pub(crate) const MAX_APPEND_ENTRIES: u64 = 16;
 /// Size of the chunks in which a snapshot is sent.
-pub(crate) const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
+pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
 const _: () = assert!(MAX_APPEND_ENTRIES as usize * MAX_COMMAND_BYTES * 3 / 2 < MAX_MESSAGE_BYTES);
-const _: () = assert!(SNAPSHOT_CHUNK_BYTES as usize * 2 < MAX_MESSAGE_BYTES);
+const _: () = assert!(SNAPSHOT_CHUNK_BYTES * 2 < MAX_MESSAGE_BYTES);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    Append(AppendEntriesRequest<TypeConfig>),
-    Vote(VoteRequest<u64>),
-    Snapshot(InstallSnapshotRequest<TypeConfig>),
+    Append(AppendEntriesRequest),
+    Vote(VoteRequest),
+    Snapshot(InstallSnapshotRequest),
     /// Asks the leader to commit a command.
     Propose(Command),
     /// Asks the leader for the version that a map must have for a linearizable read.
@@ -94,9 +95,9 @@ impl Request {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Response {
-    Append(AppendEntriesResponse<u64>),
-    Vote(VoteResponse<u64>),
-    Snapshot(InstallSnapshotResponse<u64>),
+    Append(AppendEntriesResponse),
+    Vote(VoteResponse),
+    Snapshot(InstallSnapshotResponse),
     SnapshotMismatch(SnapshotMismatch),
     Proposed(Result<CommandResult, CommandError>),
     ReadIndex(u64),

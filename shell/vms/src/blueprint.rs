@@ -74,6 +74,7 @@ impl StoredOrder {
     }
 }
 
+/// A disk of a blueprint.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Disk {
     pub role: DiskRole,

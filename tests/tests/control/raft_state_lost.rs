@@ -83,6 +83,8 @@ fn a_two_host_cluster_recovers_manually_when_one_host_lost_its_raft_state() {
 
     cluster.kill(2);
     damage_both(&cluster, 2, 0);
+    // For a moment after its partner's last answer, the leader could still readmit it.
+    until("the majority is lost", LIMIT, || cluster.json(1, &["status"])["control_quorum"] == false);
     cluster.start_host(2);
     until("it says what it lacks", LIMIT, || {
         let status = cluster.try_json(2, &["status"]).unwrap_or_default();

@@ -2,13 +2,14 @@
 
 use super::{Loaded, Writer};
 use crate::codec;
-use crate::raft_types::{Entry, LogId, StorageError, TypeConfig, Vote, entry_format};
+use crate::raft_types::{Entry, LogId, TypeConfig, Vote, entry_format};
 use crate::wire::MAX_COMMAND_BYTES;
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{LogState, OptionalSend, RaftLogReader, StorageIOError};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::io;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
@@ -50,13 +51,17 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         Ok(self.memory.lock().log.range(range).map(|(_, entry)| entry.clone()).collect())
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.memory.lock().vote)
     }
 
     /// Returns the entries for one append, which must arrive within one heartbeat interval. They have at most
     /// the size of the largest command.
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         let mut bytes = 0;
         for (_, entry) in self.memory.lock().log.range(start..end) {
@@ -73,7 +78,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let last_log_id = self.last_log_id();
         Ok(LogState { last_purged_log_id: self.memory.lock().purged, last_log_id })
     }
@@ -82,64 +87,60 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let bytes = codec::encode(vote).map_err(|e| StorageIOError::write_vote(&e))?;
-        self.writer.put_vote(bytes).await.map_err(|e| StorageIOError::write_vote(&e))?;
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        let bytes = codec::encode(vote).map_err(io::Error::other)?;
+        self.writer.put_vote(bytes).await?;
         self.memory.lock().vote = Some(*vote);
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.memory.lock().vote)
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.memory.lock().committed = committed;
         let Some(committed) = committed else { return Ok(()) };
-        let bytes = codec::encode(&committed).map_err(|e| StorageIOError::write(&e))?;
-        self.writer.put_committed(bytes).map_err(|e| StorageIOError::write(&e))?;
+        let bytes = codec::encode(&committed).map_err(io::Error::other)?;
+        self.writer.put_committed(bytes)?;
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let last = self.last_log_id();
         Ok(self.memory.lock().committed.min(last))
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
+    /// Returns only after the flush, which holds up Raft. A host with a hung disk thus collects no entries, and stops
+    /// its heartbeats if it leads.
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let mut rows = Vec::new();
-        let mut memory = self.memory.lock();
         for entry in entries {
             let log_id = entry.log_id;
             let format = entry_format(&entry);
-            let bytes =
-                codec::encode_in(format, &entry).map_err(|e| StorageIOError::write_log_entry(log_id, &e))?;
+            let bytes = codec::encode_in(format, &entry).map_err(io::Error::other)?;
             rows.push((log_id.index, bytes));
-            memory.log.insert(log_id.index, entry);
+            self.memory.lock().log.insert(log_id.index, entry);
         }
-        drop(memory);
-        self.writer.append(rows, callback);
+
+        callback.io_completed(self.writer.append(rows).await);
         Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.memory.lock().log.split_off(&log_id.index);
-        self.writer.truncate(log_id.index).await.map_err(|e| StorageIOError::write_logs(&e))?;
-        Ok(())
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let from = last.map_or(0, |id| id.index + 1);
+        self.memory.lock().log.split_off(&from);
+        self.writer.truncate(from).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let bytes = codec::encode(&log_id).map_err(|e| StorageIOError::write_logs(&e))?;
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+        let bytes = codec::encode(&log_id).map_err(io::Error::other)?;
         {
             let mut memory = self.memory.lock();
             memory.log = memory.log.split_off(&(log_id.index + 1));
             memory.purged = Some(log_id);
         }
-        self.writer.purge(log_id, bytes).await.map_err(|e| StorageIOError::write_logs(&e))?;
+        self.writer.purge(log_id, bytes).await?;
         Ok(())
     }
 }

@@ -1,12 +1,13 @@
 //! Tests for the database: openraft's storage test suite, and the handling of damaged files.
 
 use super::*;
-use crate::raft_types::{Entry, LogId, SnapshotMeta, StorageError, TypeConfig, Vote};
+use crate::raft_types::{Entry, LogId, Proposal, SnapshotMeta, TypeConfig, Vote};
 use crate::state_machine::StateMachine;
 use holdfast_cluster::{Command, Format, PoolCommand};
 use openraft::storage::RaftLogStorage;
-use openraft::testing::{StoreBuilder, Suite};
-use openraft::{EntryPayload, RaftLogReader};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::vote::leader_id_adv::CommittedLeaderId;
+use openraft::{EntryPayload, RaftLogReader, StorageError};
 use std::path::Path;
 use tempfile::TempDir;
 
@@ -15,7 +16,7 @@ const FILES: [&str; 2] = ["control.redb", "control.copy.redb"];
 struct Builder;
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError> {
+    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (writer, loaded, _) = Writer::open(dir.path(), HostId(1)).expect("a new database opens");
         let (machine, _) = StateMachine::new(writer.clone(), None).expect("an empty machine");
@@ -23,9 +24,9 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     }
 }
 
-#[test]
-fn the_store_passes_the_librarys_own_suite() {
-    Suite::test_all(Builder).expect("every test of the suite passes");
+#[tokio::test]
+async fn the_store_passes_the_librarys_own_suite() {
+    Suite::test_all(Builder).await.expect("every test of the suite passes");
 }
 
 #[tokio::test]
@@ -33,7 +34,8 @@ async fn an_append_holds_many_small_entries_but_only_one_large_one() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (writer, mut loaded, _) = Writer::open(dir.path(), HostId(1)).expect("a new database opens");
     for (index, bytes) in (1..).zip([10, 10, 200_000, 200_000, 300_000]) {
-        let payload = EntryPayload::Normal(Command::Pool(PoolCommand::Create { name: "p".repeat(bytes) }));
+        let payload =
+            EntryPayload::Normal(Proposal(Command::Pool(PoolCommand::Create { name: "p".repeat(bytes) })));
         loaded.log.insert(index, Entry { log_id: log_id(index), payload });
     }
     let mut log = LogStore::new(writer, loaded);
@@ -117,7 +119,7 @@ fn another_layout_and_a_later_value_are_refused_with_their_version() {
 fn a_flipped_bit_in_a_value_is_reported_as_damage() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     open(&dir, 1).expect("a new database opens");
-    let mut vote = crate::codec::encode(&openraft::Vote::<u64>::new(3, 1)).expect("it can be written");
+    let mut vote = crate::codec::encode(&Vote::new(3, 1)).expect("it can be written");
     put(&dir, "vote", &vote);
     open(&dir, 1).expect("a good value opens");
     *vote.last_mut().expect("not empty") ^= 4;
@@ -183,7 +185,7 @@ fn an_upgraded_file_opens_without_its_neighbours() {
     let (thread, ..) = writer(&dir, 1).expect("it opens");
     let entry = |n| Entry { log_id: log_id(n), payload: EntryPayload::Blank };
     let rows = (0..2000).map(|n| (n, crate::codec::encode(&entry(n)).expect("it can be written")));
-    futures::executor::block_on(thread.append_and_wait(rows.collect())).expect("it is written");
+    futures::executor::block_on(thread.append(rows.collect())).expect("it is written");
 
     let restored = tempfile::tempdir().expect("a temporary directory");
     std::fs::copy(dir.path().join(FILES[0]), restored.path().join(FILES[0])).expect("a copy");
@@ -235,7 +237,7 @@ fn a_damaged_or_missing_file_is_repaired_from_its_mirror() {
 }
 
 fn log_id(index: u64) -> LogId {
-    LogId::new(openraft::CommittedLeaderId::new(1, 1), index)
+    LogId::new(CommittedLeaderId { term: 1, node_id: 1 }, index)
 }
 
 fn snapshot(last: u64) -> Vec<u8> {
@@ -275,7 +277,7 @@ fn the_log_is_purged_on_the_disk_with_the_snapshot_that_replaces_it_and_not_befo
     let entries = (0..4).map(|n| Entry { log_id: log_id(n), payload: openraft::EntryPayload::Blank });
     let rows = entries.map(|e| (e.log_id.index, crate::codec::encode(&e).expect("it can be written")));
     futures::executor::block_on(async {
-        thread.append_and_wait(rows.collect()).await.expect("written");
+        thread.append(rows.collect()).await.expect("written");
         log.purge(log_id(9)).await.expect("openraft goes on");
     });
     drop((log, thread));

@@ -16,10 +16,9 @@ use super::monitor::WriteMonitor;
 use super::pair::{Pair, for_both, open, reopen_after_failure};
 use super::{DatabaseDamage, StoreError};
 use crate::codec;
-use crate::raft_types::{LogId, TypeConfig};
+use crate::raft_types::LogId;
 use holdfast_cluster::Format;
 use holdfast_types::HostId;
-use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,8 +29,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Capacity of the job queue. A small queue suffices, because openraft waits for each flush before it submits
-/// more writes.
+/// Capacity of the job queue. A small queue suffices, because the log makes openraft wait for each flush.
 const QUEUE: usize = 64;
 
 /// Delay before retrying a failed write.
@@ -39,7 +37,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The party to notify when a job completes.
 enum JobCallback {
-    Appended(LogFlushed<TypeConfig>),
     Waiter(oneshot::Sender<io::Result<()>>),
     Nobody,
 }
@@ -120,12 +117,9 @@ impl Writer {
         self.progress.clone()
     }
 
-    /// Appends entries; `done` is called when they are flushed.
-    pub(crate) fn append(&self, entries: Vec<(u64, Vec<u8>)>, done: LogFlushed<TypeConfig>) {
-        let job = Job { change: WriteOp::Append(entries), done: JobCallback::Appended(done) };
-        if let Err(gone) = self.jobs.send(job) {
-            finish(gone.0.done, Err(writer_gone()));
-        }
+    /// Appends entries, and waits until they are flushed.
+    pub(crate) async fn append(&self, entries: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
+        self.wait(WriteOp::Append(entries)).await
     }
 
     pub(crate) async fn put_vote(&self, bytes: Vec<u8>) -> io::Result<()> {
@@ -202,11 +196,6 @@ impl Writer {
         Ok(waiter)
     }
 
-    #[cfg(test)]
-    pub(super) async fn append_and_wait(&self, entries: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
-        self.wait(WriteOp::Append(entries)).await
-    }
-
     /// Submits a write that simulates `times` panics in redb.
     #[cfg(test)]
     pub(super) async fn panic(&self, times: u32) -> io::Result<()> {
@@ -220,7 +209,6 @@ fn writer_gone() -> io::Error {
 
 fn finish(done: JobCallback, result: io::Result<()>) {
     match done {
-        JobCallback::Appended(flushed) => flushed.log_io_completed(result),
         JobCallback::Waiter(waiter) => {
             // Ignore the error: the waiting task may have been dropped when its runtime shut down.
             let _ = waiter.send(result);

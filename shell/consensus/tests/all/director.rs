@@ -37,6 +37,11 @@ fn running(count: u16) -> Cluster {
     for n in 1..=count {
         drop(cluster.run_host(n, 100 + u64::from(n)));
     }
+    for n in 1..=count {
+        cluster.wait("all are up", |c| {
+            c.map(n).hosts.values().all(|it| it.state == HostState::Up).then_some(())
+        });
+    }
     cluster
 }
 

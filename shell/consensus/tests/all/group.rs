@@ -233,6 +233,7 @@ fn remove(cluster: &Cluster, by: u16, host: u16) {
 #[test]
 fn a_dead_host_that_was_removed_has_no_vote_and_learns_of_it_when_it_is_back() {
     let mut cluster = Cluster::new(4, timings());
+    cluster.wait("its vote", |c| (c.hosts[&HostId(4)].control.metrics().voters.len() == 4).then_some(()));
     cluster.kill(4);
     remove(&cluster, 1, 4);
     cluster.wait("three voters", |c| (c.hosts[&HostId(1)].control.metrics().voters.len() == 3).then_some(()));
@@ -290,30 +291,36 @@ fn garbage_and_impostors_are_answered_and_change_nothing() {
     assert_eq!(host.control.metrics(), before);
 }
 
-/// Returns a cluster with two voters and a third host whose join was interrupted in joint consensus.
-fn with_an_interrupted_join() -> Cluster {
-    let mut cluster = Cluster::new(2, timings());
-    assert_eq!(
-        cluster.propose(1, Command::Host(HostCommand::Add(new_host(3)))),
-        Ok(CommandResult::Host(HostId(3)))
-    );
-    cluster.start(3);
-    let host = &cluster.hosts[&HostId(cluster.leader())];
-    let mut join = host.control.add_voter(HostId(3), "10.0.0.3".into());
-    // Stop polling the join once joint consensus is reached, so that it never writes the final membership
+/// Returns a cluster whose change from one voter to three was interrupted in joint consensus.
+fn with_an_interrupted_change() -> Cluster {
+    let mut cluster = Cluster::new(1, timings());
+    for n in 2..=3 {
+        let added = cluster.propose(1, Command::Host(HostCommand::Add(new_host(n))));
+        assert_eq!(added, Ok(CommandResult::Host(HostId(n))));
+        cluster.start(n);
+        let first = &cluster.hosts[&HostId(1)];
+        first
+            .runtime
+            .block_on(first.control.add_learner(HostId(n), format!("10.0.0.{n}")))
+            .expect("it joins");
+    }
+
+    let host = &cluster.hosts[&HostId(1)];
+    let mut change = host.control.set_voters([1, 2, 3].map(HostId).into());
+    // Stop polling the change once joint consensus is reached, so that it never writes the final membership
     // entry.
     host.runtime.block_on(poll_fn(|context| match host.control.metrics().joint {
         true => Poll::Ready(()),
-        false => join.as_mut().poll(context).map(|done| panic!("it was not interrupted: {done:?}")),
+        false => change.as_mut().poll(context).map(|done| panic!("it was not interrupted: {done:?}")),
     }));
-    drop(join);
+    drop(change);
     cluster.propose(1, pool("both-halves")).expect("all three are there");
     cluster
 }
 
-/// Asserts that the voter change is complete, and that the group commits without host 2. If the group were
-/// still in joint consensus, it would need both hosts 1 and 2.
-fn goes_on_without_one_of_the_first_two(mut cluster: Cluster) {
+/// Asserts that the voter change is complete, and that the group commits without host 1. If the group were
+/// still in joint consensus, it would need that host.
+fn goes_on_without_the_first(mut cluster: Cluster) {
     for n in 1..=3 {
         // A host that lags has not reached joint consensus yet, and so has an earlier set.
         cluster.wait("one set of all three voters", |c| {
@@ -321,21 +328,21 @@ fn goes_on_without_one_of_the_first_two(mut cluster: Cluster) {
             (!metrics.joint && metrics.voters == [1, 2, 3].map(HostId)).then_some(())
         });
     }
-    cluster.kill(2);
-    cluster.propose(1, pool("two-of-three")).expect("a majority is there");
+    cluster.kill(1);
+    cluster.propose(cluster.leader(), pool("two-of-three")).expect("a majority is there");
 }
 
 #[test]
-fn a_repeated_join_completes_an_interrupted_one() {
-    let cluster = with_an_interrupted_join();
+fn a_repeated_join_completes_an_interrupted_change() {
+    let cluster = with_an_interrupted_change();
     let first = &cluster.hosts[&HostId(1)];
     first.runtime.block_on(first.control.add_voter(HostId(3), "10.0.0.3".into())).expect("it votes");
-    goes_on_without_one_of_the_first_two(cluster);
+    goes_on_without_the_first(cluster);
 }
 
 #[test]
-fn the_leader_completes_a_join_that_nobody_repeats() {
-    let cluster = with_an_interrupted_join();
+fn the_leader_completes_a_change_that_nobody_repeats() {
+    let cluster = with_an_interrupted_change();
     // Wait until the leader reports joint consensus, which a newly elected leader may not do at once. The
     // wait cannot miss that state, because only `end_joint` below completes the change.
     cluster.wait("half a change", |c| c.hosts[&HostId(c.leader())].control.metrics().joint.then_some(()));
@@ -343,5 +350,5 @@ fn the_leader_completes_a_join_that_nobody_repeats() {
         let leader = &c.hosts[&HostId(c.leader())];
         leader.runtime.block_on(leader.control.end_joint()).then_some(())
     });
-    goes_on_without_one_of_the_first_two(cluster);
+    goes_on_without_the_first(cluster);
 }

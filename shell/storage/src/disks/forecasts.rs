@@ -6,6 +6,7 @@ use holdfast_health::SpaceHistory;
 use holdfast_host::unix_seconds;
 use parking_lot::Mutex;
 
+/// The history of each pool's space, from which the day on which it fills is estimated.
 #[derive(Default)]
 pub struct PoolForecasts(Mutex<SpaceHistory>);
 

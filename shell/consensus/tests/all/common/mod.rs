@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{ClusterMap, Command, CommandResult, DiskCommand, Format, HostCommand, NewHost};
-use holdfast_consensus::{StoppedControl, StoreError, *};
+use holdfast_consensus::*;
 use holdfast_director::LeaderTimeouts;
 use holdfast_liveness::{DetectorConfig, PathConfig};
 use holdfast_types::*;
@@ -141,6 +141,15 @@ fn now() -> Time {
     Time(START.get_or_init(Instant::now).elapsed().as_nanos() as u64 + 1)
 }
 
+/// Returns the number of threads that write a database. Each test has its own process.
+fn writer_threads() -> usize {
+    let names = std::fs::read_dir("/proc/self/task")
+        .unwrap()
+        .flatten()
+        .map(|it| std::fs::read(it.path().join("comm")));
+    names.flatten().filter(|name| name == b"control-db\n").count()
+}
+
 pub fn new_host(n: u16) -> NewHost {
     NewHost { name: format!("n{n}"), address: format!("10.0.0.{n}"), key: KeyHash([n as u8; 32]) }
 }
@@ -201,9 +210,7 @@ impl Cluster {
         drop(host.wire);
         host.runtime.shutdown_timeout(Duration::from_secs(2));
         // The writer thread holds the file lock until the host's last task is dropped.
-        while matches!(StoppedControl::open(&self.host_dir(n), HostId(n)), Err(StoreError::InUse { .. })) {
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        self.wait("the database is closed", |c| (writer_threads() == c.hosts.len()).then_some(()));
     }
 
     /// Waits until host `n` accepts a new heartbeat from host `from`.
