@@ -3,6 +3,8 @@
 
 # The commit of the latest release, from which the suites upgrade. docs/verification.md shows its results.
 readonly LAST_RELEASE=67b92471
+# The commit of version 0.1, whose stored data every release opens.
+readonly FIRST_RELEASE=6d9db9bc
 readonly REPOSITORY_PACKAGES="apt-utils gpg gpg-agent"
 # The name of the key that `./x package` creates for a builder who names none.
 readonly OWN_KEY="Holdfast repository"
@@ -25,14 +27,14 @@ build_package() {
     package=$(packaging/build.sh "$(target_dir)" "$1") || fail "the package could not be built; see the output above"
 }
 
-# Builds the package of the latest release by that release's own means, once. Sets the caller's variable `earlier` to its path.
+# Builds the package of the commit $1 by that release's own means, once. Sets the caller's variable `earlier` to its path.
 build_earlier_package() {
-    local folder; folder=$(target_dir)/earlier/$LAST_RELEASE
+    local folder; folder=$(target_dir)/earlier/$1
     if [ ! -d "$folder" ]; then
-        say "Building the package of the latest release, $LAST_RELEASE"
+        say "Building the package of the release $1"
         install_packages git
         [ -d "$folder.source" ] || git clone -q --no-checkout . "$folder.source"
-        git -C "$folder.source" checkout -q $LAST_RELEASE || fail "this needs the project's whole history"
+        git -C "$folder.source" checkout -q "$1" || fail "this needs the project's whole history"
         env -u CARGO_TARGET_DIR "$folder.source/x" package
         mv "$folder.source/target/package" "$folder"
         rm -rf "$folder.source"

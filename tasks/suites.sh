@@ -21,6 +21,7 @@ guests       |                            |                 |firmware, ports or 
 preparation  |                            |guest_preparation|the preparation of imported guests  |that virt-v2v makes a Debian boot which finds no disk after its import
 console      |                            |console_rules    |the web console                     |the design rules of the console with 1,000 volumes (needs Node.js)
 upgrade      |--from last-release         |upgrade          |a format on the wire or in the map  |a rolling upgrade from the last release, or from a program, while a client writes
+first-format |--first first-release --from last-release|first_format|the readers of format 54 |the ways from the programs of version 0.1 to this build, with and without a confirmation
 package      |                            |                 |the package, its units or programs  |installing from the repository, using, upgrading and removing the package on Debian 12 and 13
 lab          |                            |                 |packaging, updates or networks      |cables, an update, power cuts and a shutdown on the servers of ./x lab, by the manual
 lab-guests   |                            |                 |QEMU, firmware or templates         |cloud-init, templates, Secure Boot and the TPM under KVM, on those servers
@@ -191,19 +192,31 @@ suite_console() {
     require_goals
 }
 
-suite_upgrade() {
+# Exports the variable $1 with the program that the option $2 names. Its default, $3, stands for the release of the commit $4.
+find_earlier_program() {
     local earlier program
-    if [ "${option[--from]}" = last-release ]; then
-        build_earlier_package
+    if [ "${option[$2]}" = "$3" ]; then
+        build_earlier_package "$4"
         dpkg-deb --extract "$earlier" "${earlier%/*}/files"
         program=${earlier%/*}/files/usr/bin/holdfast
     else
-        program=$(cd "$called_from" && realpath -m -- "${option[--from]}")
+        program=$(cd "$called_from" && realpath -m -- "${option[$2]}")
     fi
-    [ -f "$program" ] && [ -x "$program" ] || bad "--from needs the program of an earlier version, as in ./x test upgrade --from /usr/bin/holdfast"
+    [ -f "$program" ] && [ -x "$program" ] || bad "$2 needs the program of an earlier version, such as /usr/bin/holdfast"
+    export "$1=$program"
+}
 
+suite_upgrade() {
+    find_earlier_program HOLDFAST_EARLIER --from last-release $LAST_RELEASE
     build_tests
-    HOLDFAST_EARLIER=$program run_selected --run-ignored only --no-capture -E 'test(/^upgrade::/)'
+    run_selected --run-ignored only --no-capture -E 'test(/^upgrade::/)'
+}
+
+suite_first_format() {
+    find_earlier_program HOLDFAST_FIRST --first first-release $FIRST_RELEASE
+    find_earlier_program HOLDFAST_EARLIER --from last-release $LAST_RELEASE
+    build_tests
+    run_selected --run-ignored only -E 'test(/^first_format::/)'
 }
 
 suite_package() {
@@ -236,7 +249,7 @@ suite_services() {
 lab() {
     local profile=release package='' earlier=''
     if [ "${1:-}" = --quick ]; then profile=debug; shift; fi
-    [ "${1:-}" != test-upgrade ] || build_earlier_package
+    [ "${1:-}" != test-upgrade ] || build_earlier_package $LAST_RELEASE
     if [[ ${1:-up} = @(up|test*) ]]; then
         # Packing with xz takes over a minute.
         PACKAGE_COMPRESSION=none build_package $profile

@@ -3,6 +3,7 @@
 mod alarm_faults;
 mod console_rules;
 mod disasters;
+mod first_format;
 mod guard_soak;
 mod guest_preparation;
 mod network_faults;

@@ -15,16 +15,16 @@ use holdfast_types::HostId;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-const CONFIRM: &[&str] = &["cluster", "confirm-upgrade", "--yes"];
+pub const CONFIRM: &[&str] = &["cluster", "confirm-upgrade", "--yes"];
 const CLONE: &[&str] = &["volume", "clone", "made-0-1", "last", "--copies", "1"];
 
-fn earlier_program() -> PathBuf {
+pub fn earlier_program() -> PathBuf {
     std::env::var_os("HOLDFAST_EARLIER")
         .expect("HOLDFAST_EARLIER names the program of an earlier version")
         .into()
 }
 
-fn stored_map(cluster: &Cluster, n: usize) -> ClusterMap {
+pub fn stored_map(cluster: &Cluster, n: usize) -> ClusterMap {
     let stopped = StoppedControl::open(&cluster.dir(n).join("control"), HostId(n as u16));
     stopped.expect("this build reads the database").map().clone()
 }
