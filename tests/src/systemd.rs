@@ -117,6 +117,8 @@ impl SystemdHost {
             assert!(host.is_on(), "the container does not boot");
             host.run(&["systemctl", "is-active", "basic.target"]).is_ok()
         });
+        // On a real host, udev gives the device this mode.
+        host.succeed(&["chmod", "666", "/dev/net/tun"]);
         host
     }
 

@@ -11,6 +11,7 @@ use bytes::{Buf, Bytes};
 use holdfast_backup_core::{Error, ErrorKind, Result, Target};
 use holdfast_types::text::quote_server;
 use http::{Method, Request, StatusCode, header};
+use hyper_util::client::proxy::matcher::Matcher;
 use rustic_core::Id;
 use serde::Deserialize;
 use ureq::tls::{RootCerts, TlsConfig, TlsProvider};
@@ -26,6 +27,9 @@ const CREDENTIALS: [&str; 2] = ["rest-user", "rest-password"];
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time without a byte in either direction after which a request fails.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
+/// A larger body waits for the server's consent. A server that refuses it unread would otherwise break the connection,
+/// and its reason would be lost.
+const UNANNOUNCED_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) struct Rest {
     url: String,
@@ -57,7 +61,7 @@ impl Rest {
             TlsConfig::builder().provider(TlsProvider::NativeTls).root_certs(RootCerts::PlatformVerifier);
         let config = Agent::config_builder()
             .tls_config(tls.build())
-            .proxy(proxy_for(&url))
+            .proxy(proxy_for(&url, |name| env::var(name).ok()))
             .accept(MEDIA_TYPE)
             .http_status_as_error(false)
             // A redirect could lead to an address that was never checked.
@@ -133,7 +137,10 @@ impl Rest {
         let response = if method == Method::POST {
             // With the length, the server refuses a body that was cut short.
             let content = Bytes::from(body.concat());
-            let request = request.header(header::CONTENT_LENGTH, content.len());
+            request = request.header(header::CONTENT_LENGTH, content.len());
+            if content.len() > UNANNOUNCED_BYTES_MAX {
+                request = request.header(header::EXPECT, "100-continue");
+            }
             self.agent.run(request.body(SendBody::from_reader(&mut self.paced(content.reader())))?)?
         } else {
             self.agent.run(request.body(())?)?
@@ -241,12 +248,16 @@ pub(crate) fn parse_list(location: &str, body: &[u8]) -> Result<Vec<(Id, u32)>> 
     Ok(entries.into_iter().flatten().filter_map(file).collect())
 }
 
-/// Returns the proxy that the environment names for the URL's scheme. The library alone would take that of any scheme.
-fn proxy_for(url: &str) -> Option<Proxy> {
-    let scheme = url.split(':').next()?;
-    let names = [format!("{scheme}_proxy"), "all_proxy".into()];
-    let is_set = |name: &String| env::var_os(name).or_else(|| env::var_os(name.to_uppercase())).is_some();
-    Proxy::try_from_env().filter(|_| names.iter().any(is_set))
+/// Returns the proxy that the environment names for a URL. It follows curl, which the other kinds of target use.
+fn proxy_for(url: &str, variable: impl Fn(&str) -> Option<String>) -> Option<Proxy> {
+    let first_of = |names: &[&str]| names.iter().find_map(|name| variable(name).filter(|it| !it.is_empty()));
+    let own: &[&str] =
+        if url.starts_with("https:") { &["https_proxy", "HTTPS_PROXY"] } else { &["http_proxy"] };
+    let proxy = first_of(own).or_else(|| first_of(&["all_proxy", "ALL_PROXY"]))?;
+
+    let exceptions = first_of(&["no_proxy", "NO_PROXY"]).unwrap_or_default();
+    Matcher::builder().all(&proxy).no(exceptions).build().intercept(&url.parse().ok()?)?;
+    Proxy::new(&proxy).ok()
 }
 
 /// A body that flows no faster than a limit, so that a large file does not fill the line for a while.
@@ -276,6 +287,25 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
+    fn the_proxy_is_the_one_that_curl_would_take() {
+        for (url, environment, expected) in [
+            ("http://nas", "http_proxy=http://a https_proxy=http://b ALL_PROXY=http://c", Some("a")),
+            ("https://nas", "http_proxy=http://a HTTPS_PROXY=b:3128", Some("b")),
+            ("http://nas", "HTTP_PROXY=http://a https_proxy=http://b", None),
+            ("http://nas", "http_proxy= all_proxy=http://c", Some("c")),
+            ("http://nas.example.org:8000/x", "http_proxy=http://a no_proxy=other,example.org", None),
+            ("http://badexample.org", "http_proxy=http://a no_proxy=example.org", Some("a")),
+            ("https://10.1.2.3", "https_proxy=http://b NO_PROXY=10.0.0.0/8", None),
+            ("https://10.1.2.3", "https_proxy=http://b no_proxy=*", None),
+        ] {
+            let variable = |name: &str| {
+                environment.split(' ').find_map(|it| it.strip_prefix(&format!("{name}="))).map(str::to_owned)
+            };
+            assert_eq!(proxy_for(url, variable).as_ref().map(Proxy::host), expected, "{url}, {environment}");
+        }
+    }
+
+    #[test]
     fn a_refusal_has_the_servers_reason_without_the_login() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -297,7 +327,8 @@ mod tests {
             cache: None,
         };
         let rest = Rest::new(&target, url).unwrap();
-        let message = rest.create().unwrap_err().message;
+        let pack = [Bytes::from(vec![0; 32 << 20])];
+        let message = rest.demand(&Method::POST, "data/0", None, &pack).unwrap_err().message;
         assert!(message.contains("403 Forbidden: Quota used up authorization: Basic (hidden);"), "{message}");
     }
 }

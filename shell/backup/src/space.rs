@@ -10,6 +10,7 @@ use rustic_core::jiff::{Span, Timestamp};
 use rustic_core::{FileType, Id, LimitOption, PruneOptions, PrunePlan};
 
 use crate::lock::{Access, seal};
+use crate::survey::Survey;
 use crate::transport::Kind;
 use crate::{Repository, layout};
 
@@ -113,7 +114,8 @@ impl Repository {
             self.discard_damage(all)?;
             let repository = self.opened()?;
             let plan = self.plan_pruning(known, || {
-                let plan = self.explain(repository.prune_plan(options))?;
+                let view = Survey::new(self, &|| {})?.without_outdated_marks()?;
+                let plan = self.explain(view.prune_plan(options))?;
                 if plan.stats.packs_to_delete.recover == 0 || options.instant_delete {
                     return Ok(plan);
                 }

@@ -172,7 +172,8 @@ impl Control {
                 .map_err(|e| StoreError::Corrupt { path: dir, what: format!("snapshot: {e}") })?;
             let map = shown.subscribe();
             let group = Group::new(loaded.generation, forgot, writer.clone());
-            let peers = Peers { transport, map, group, pace: Pace::new(writer.monitor()) };
+            let pace = Pace::new(writer.monitor());
+            let peers = Peers { transport, map, group, pace, acknowledged: Arc::default() };
 
             let writing = writer.monitor();
             let log = LogStore::new(writer, loaded);

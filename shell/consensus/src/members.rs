@@ -198,9 +198,9 @@ impl Control {
             return Response::MemberChanged;
         }
         // Leave joint consensus by adding an empty set of voters, which makes openraft switch to the newest
-        // voter set. This drops only voters that were already being removed.
+        // voter set. Former voters stay as learners, and a removal that was interrupted is repeated.
         let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
-        member_answer(self.raft.change_membership(nobody, false).await.map(|_| ()))
+        member_answer(self.raft.change_membership(nobody, true).await.map(|_| ()))
     }
 
     /// Subscribes to the set of peers that report having lost their Raft state. The leader readmits them.

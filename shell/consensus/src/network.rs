@@ -21,6 +21,8 @@ use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
 use openraft::raft::{AppendError, AppendResult, SnapshotResponse};
 use openraft::{BasicNode, OptionalSend};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
@@ -96,6 +98,8 @@ pub(crate) struct Peers {
     /// more log entries, so it learns of its removal only from these responses.
     pub(crate) group: Group,
     pub(crate) pace: Pace,
+    /// The last log entry that each follower has acknowledged. Heartbeats and entries have separate clients.
+    pub(crate) acknowledged: Arc<Mutex<BTreeMap<u64, Option<LogId>>>>,
 }
 
 impl Peers {
@@ -148,7 +152,9 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, host: &BasicNode) -> Peer {
-        Peer { peers: self.clone(), target, listed: host.addr.clone(), acknowledged: None }
+        // Under another leader, the follower may rightly have dropped entries.
+        self.acknowledged.lock().remove(&target);
+        Peer { peers: self.clone(), target, listed: host.addr.clone() }
     }
 }
 
@@ -157,12 +163,11 @@ pub(crate) struct Peer {
     peers: Peers,
     target: u64,
     listed: String,
-    /// The last log entry that the peer acknowledged.
-    acknowledged: Option<LogId>,
 }
 
 /// Delay before retrying an unreachable host. It is short because the host may return at any moment.
 const BACKOFF: Duration = Duration::from_millis(150);
+const CHUNK_REPEATS: usize = 4;
 
 impl Peer {
     async fn ask(&self, request: Request, option: &RPCOption) -> Result<Response, RPCError<TypeConfig>> {
@@ -177,20 +182,38 @@ impl Peer {
         answer.map_err(|e| RPCError::Unreachable(Unreachable::new(&e)))
     }
 
+    /// Sends a chunk of a snapshot. Within a transfer it tries several times, because a failure would start it again.
+    async fn send_chunk(
+        &self,
+        chunk: InstallSnapshotRequest,
+        option: &RPCOption,
+    ) -> Result<Response, RPCError<TypeConfig>> {
+        let repeats = if chunk.offset == 0 { 0 } else { CHUNK_REPEATS };
+        for _ in 0..repeats {
+            match self.ask(Request::Snapshot(chunk.clone()), option).await {
+                Ok(Response::Fault(Fault::Busy)) | Err(_) => tokio::time::sleep(BACKOFF).await,
+                answer => return answer,
+            }
+        }
+        self.ask(Request::Snapshot(chunk), option).await
+    }
+
     /// Tracks the last entry that the follower acknowledged, and reports if the follower later lacks an
     /// acknowledged entry. Under a single leader, a follower's log must only grow.
     fn track_append_response(
-        &mut self,
+        &self,
         before: Option<LogId>,
         last: Option<LogId>,
         answer: &AppendEntriesResponse,
     ) {
+        let mut all = self.peers.acknowledged.lock();
+        let acknowledged = all.entry(self.target).or_default();
         match answer {
-            AppendEntriesResponse::Success => self.acknowledged = self.acknowledged.max(last),
-            AppendEntriesResponse::PartialSuccess(upto) => self.acknowledged = self.acknowledged.max(*upto),
-            AppendEntriesResponse::Conflict if before <= self.acknowledged => {
+            AppendEntriesResponse::Success => *acknowledged = last.max(*acknowledged),
+            AppendEntriesResponse::PartialSuccess(upto) => *acknowledged = *upto.max(acknowledged),
+            AppendEntriesResponse::Conflict if before <= *acknowledged => {
                 self.peers.group.reverted(host_id(self.target));
-                self.acknowledged = None;
+                *acknowledged = None;
             }
             AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => {}
         }
@@ -203,7 +226,7 @@ fn unexpected(response: &Response) -> RPCError<TypeConfig> {
 }
 
 impl RaftNetworkV2<TypeConfig> for Peer {
-    type SnapshotData = Vec<u8>;
+    type SnapshotData = Bytes;
 
     async fn append_entries(
         &mut self,
@@ -237,7 +260,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let transfer = async {
             for chunk in chunks(vote, &snapshot) {
-                match self.ask(Request::Snapshot(chunk), &option).await? {
+                match self.send_chunk(chunk, &option).await? {
                     Response::Snapshot(answer) if answer.vote > vote => return Ok(answer.vote),
                     Response::Snapshot(_) => {}
                     other => return Err(unexpected(&other)),

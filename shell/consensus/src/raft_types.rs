@@ -24,7 +24,7 @@ pub(crate) type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
 pub(crate) type Entry = EntryOf<TypeConfig>;
 pub(crate) type LogId = LogIdOf<TypeConfig>;
 pub(crate) type Vote = VoteOf<TypeConfig>;
-pub(crate) type Snapshot = SnapshotOf<TypeConfig, Vec<u8>>;
+pub(crate) type Snapshot = SnapshotOf<TypeConfig, bytes::Bytes>;
 pub(crate) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 pub(crate) type StoredMembership = StoredMembershipOf<TypeConfig>;
 

@@ -8,6 +8,7 @@ use crate::codec;
 use crate::raft_types::{Entry, LogId, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::stalled::publish_map;
 use crate::store::{StoredSnapshot, Writer};
+use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
 use holdfast_cluster::{ClusterMap, CommandError, CommandResult};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -57,7 +58,7 @@ pub(crate) struct StateMachine {
     writer: Writer,
     state: State,
     map_sender: watch::Sender<Arc<ClusterMap>>,
-    snapshot: Arc<parking_lot::Mutex<Option<StoredSnapshot>>>,
+    snapshot: Arc<parking_lot::Mutex<Option<Snapshot>>>,
 }
 
 impl StateMachine {
@@ -68,13 +69,13 @@ impl StateMachine {
     ) -> Result<(Self, watch::Sender<Arc<ClusterMap>>), codec::CodecError> {
         let state = State::from_snapshot(snapshot.as_ref())?;
         let (shown, _) = watch::channel(Arc::clone(&state.map));
-        let snapshot = Arc::new(parking_lot::Mutex::new(snapshot));
+        let snapshot = Arc::new(parking_lot::Mutex::new(snapshot.map(to_raft_snapshot)));
         Ok((Self { writer, state, map_sender: shown.clone(), snapshot }, shown))
     }
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = Vec<u8>;
+    type SnapshotData = Bytes;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -114,8 +115,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Vec<u8>) -> io::Result<()> {
-        let snapshot = StoredSnapshot { meta: meta.clone(), data };
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
+        let snapshot = StoredSnapshot { meta: meta.clone(), data: data.into() };
         let (state, snapshot) = blocking(move || (State::from_snapshot(Some(&snapshot)), snapshot)).await;
         let state = state.map_err(io::Error::other)?;
         store(&self.writer, &self.snapshot, snapshot, true).await?;
@@ -127,7 +128,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        Ok(self.snapshot.lock().clone().map(to_raft_snapshot))
+        Ok(self.snapshot.lock().clone())
     }
 }
 
@@ -136,18 +137,17 @@ pub(crate) struct Builder {
     map: Arc<ClusterMap>,
     meta: SnapshotMeta,
     writer: Writer,
-    current: Arc<parking_lot::Mutex<Option<StoredSnapshot>>>,
+    current: Arc<parking_lot::Mutex<Option<Snapshot>>>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    type SnapshotData = Vec<u8>;
+    type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let map = self.map.clone();
         let data = blocking(move || codec::encode_in(map.format, &*map)).await.map_err(io::Error::other)?;
         let snapshot = StoredSnapshot { meta: self.meta.clone(), data };
-        store(&self.writer, &self.current, snapshot.clone(), false).await?;
-        Ok(to_raft_snapshot(snapshot))
+        store(&self.writer, &self.current, snapshot, false).await
     }
 }
 
@@ -156,23 +156,25 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 /// same transaction.
 async fn store(
     writer: &Writer,
-    current: &parking_lot::Mutex<Option<StoredSnapshot>>,
+    current: &parking_lot::Mutex<Option<Snapshot>>,
     snapshot: StoredSnapshot,
     replaces_log: bool,
-) -> io::Result<()> {
+) -> io::Result<Snapshot> {
     let last = snapshot.meta.last_log_id;
     let (bytes, snapshot) = blocking(move || (snapshot.encode(), snapshot)).await;
     let bytes = bytes.map_err(io::Error::other)?;
     writer.put_snapshot(last, bytes, replaces_log).await?;
     // A newer snapshot may have arrived while this one was being built. Keep the newer one, as the writer
     // does on disk.
+    let snapshot = to_raft_snapshot(snapshot);
     let mut current = current.lock();
     if current.as_ref().is_none_or(|have| have.meta.last_log_id <= last) {
-        *current = Some(snapshot);
+        *current = Some(snapshot.clone());
     }
-    Ok(())
+    Ok(snapshot)
 }
 
+/// openraft asks for the snapshot at each attempt to reach a host that is away, so a clone must be cheap.
 fn to_raft_snapshot(snapshot: StoredSnapshot) -> Snapshot {
-    Snapshot { meta: snapshot.meta, snapshot: snapshot.data }
+    Snapshot { meta: snapshot.meta, snapshot: snapshot.data.into() }
 }

@@ -3,12 +3,12 @@
 use crate::raft_types::{Snapshot, SnapshotMeta, Vote};
 use crate::wire::SNAPSHOT_CHUNK_BYTES;
 use crate::wire::raft::{ChunkMeta, InstallSnapshotRequest, SnapshotMismatch, SnapshotSegmentId};
-use holdfast_checksum::crc32c;
 
 /// Returns the requests that carry a snapshot. An encoded map is never empty.
 pub(crate) fn chunks(vote: Vote, snapshot: &Snapshot) -> impl Iterator<Item = InstallSnapshotRequest> {
     let Snapshot { meta, snapshot: bytes } = snapshot;
-    let id = format!("{}-{:08x}", meta.last_log_id.map_or(0, |id| id.index), crc32c(bytes));
+    // Another leader may have encoded the same map in other bytes.
+    let id = format!("{}-{}", vote.leader_id, meta.last_log_id.map_or(0, |id| id.index));
 
     bytes.chunks(SNAPSHOT_CHUNK_BYTES).enumerate().map(move |(number, data)| {
         let offset = number * SNAPSHOT_CHUNK_BYTES;
@@ -47,7 +47,7 @@ impl Arrival {
         self.bytes.extend(data);
 
         let meta = SnapshotMeta { last_log_id: meta.last_log_id, last_membership: meta.last_membership };
-        Ok(done.then(|| Snapshot { meta, snapshot: std::mem::take(self).bytes }))
+        Ok(done.then(|| Snapshot { meta, snapshot: std::mem::take(self).bytes.into() }))
     }
 }
 
@@ -74,7 +74,8 @@ mod tests {
             let mut arrival = Arrival::default();
             let outcomes = steps.split(' ').map(|step| {
                 let [name, number] = step.as_bytes().try_into().unwrap();
-                let chunk = chunks(Vote::new(1, 1), &snapshot(name)).nth(usize::from(number - b'0'));
+                let chunk =
+                    chunks(Vote::new(name.into(), 1), &snapshot(name)).nth(usize::from(number - b'0'));
                 arrival.add(chunk.unwrap()).map(|whole| whole.map(|it| it.snapshot)).map_err(drop)
             });
             let last = Vec::from_iter(outcomes).pop().unwrap();

@@ -4,16 +4,18 @@ use crate::upgrade::{CONFIRM, earlier_program, stored_map};
 use holdfast_cluster::Format;
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::process::binary;
-use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::writer::{WritePlan, Writer};
-use std::path::Path;
+use holdfast_tests::{run, until};
+use std::path::{Path, PathBuf};
+
+fn first_program() -> PathBuf {
+    std::env::var_os("HOLDFAST_FIRST").expect("HOLDFAST_FIRST names the first release's program").into()
+}
 
 /// Starts three hosts of the first release, with a running guest, a snapshot and a writer.
 fn first_cluster() -> (Cluster, Writer) {
-    let program =
-        std::env::var_os("HOLDFAST_FIRST").expect("HOLDFAST_FIRST names the first release's program");
-    let cluster = Cluster::with(Options { program: program.into(), ..Options::new(3) });
+    let cluster = Cluster::with(Options { program: first_program(), ..Options::new(3) });
     cluster.add_idle_image();
     cluster.run_vm("guest", &[]);
 
@@ -42,6 +44,17 @@ fn confirm(cluster: &Cluster) {
     until("the upgrade is confirmed", LIMIT, || cluster.try_cli(1, CONFIRM).is_ok());
 }
 
+/// Runs the package's check before an upgrade from `version`, on host 1. `program` stands for the installed command.
+fn package_installs(cluster: &Cluster, version: &str, program: &Path) -> bool {
+    let script = r#"cd "$1"; printf '#!/bin/sh\nexec "%s" "$@" --dir host1\n' "$2" >holdfast; chmod +x holdfast
+        PATH=$PWD:$PATH sh "$0" upgrade "$3""#;
+    let preinst = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/debian/preinst");
+    let (folder, program) = (cluster.folder().to_string_lossy(), program.to_string_lossy());
+    let refusal = run("sh", &["-ec", script, preinst, &folder, &program, version]).err();
+    assert!(refusal.iter().all(|said| said.contains("nothing was installed")), "{refusal:?}");
+    refusal.is_none()
+}
+
 /// Checks that nothing of the first release is lost, and that every host has stored `format`.
 fn assert_whole(mut cluster: Cluster, writer: Writer, format: Format) {
     cluster.wait_healthy();
@@ -62,10 +75,24 @@ fn assert_whole(mut cluster: Cluster, writer: Writer, format: Format) {
 #[ignore = "needs the programs of earlier versions: ./x test first-format"]
 fn a_cluster_of_the_first_release_arrives_through_the_last_one() {
     let (mut cluster, writer) = first_cluster();
-    for program in [&earlier_program(), binary()] {
-        roll(&mut cluster, &writer, program);
-        confirm(&cluster);
-    }
+    let last = earlier_program();
+    assert!(!package_installs(&cluster, "0.1.0", &first_program()));
+
+    roll(&mut cluster, &writer, &last);
+    assert!(!package_installs(&cluster, "0.2.0", &last));
+    cluster.kill(3);
+    until("host 3 is silent", LIMIT, || {
+        cluster
+            .try_cli(1, &["cluster", "confirm-upgrade", "--dry-run"])
+            .is_err_and(|said| said.contains("no heartbeat"))
+    });
+    assert!(!package_installs(&cluster, "0.2.0", &last));
+    cluster.start_host(3);
+    confirm(&cluster);
+    assert!(package_installs(&cluster, "0.2.0", &last));
+
+    roll(&mut cluster, &writer, binary());
+    confirm(&cluster);
     assert_whole(cluster, writer, Format::KNOWN);
 }
 

@@ -5,6 +5,7 @@
 //! to delete nothing for that.
 
 mod claims;
+mod marks;
 pub(crate) mod view;
 mod walk;
 
@@ -61,6 +62,8 @@ struct Listing {
     offered: Sizes,
     /// The packs that a pruning has marked as unused.
     marked: Sizes,
+    /// All marked packs, also those that were recorded without their chunks.
+    marks: BTreeSet<Id>,
     /// True if an entry was refuted. The fields above lack that pack.
     has_false_entry: bool,
 }
@@ -184,7 +187,8 @@ impl<'a> Survey<'a> {
             if let Ok(file) = opened.get_file::<IndexFile>(&id.into()) {
                 let offered = sizes(&file.packs);
                 let marked = sizes(&file.packs_to_delete);
-                self.listings.insert(id, Listing { content, offered, marked, has_false_entry: false });
+                let marks = file.packs_to_delete.iter().map(|pack| *pack.id).collect();
+                self.listings.insert(id, Listing { content, offered, marked, marks, has_false_entry: false });
             }
         }
         Ok(())

@@ -59,6 +59,23 @@ fn forge_index(folder: &Path, change: impl Fn(&mut serde_json::Value)) {
     }
 }
 
+/// A pruning marks a pack that is still uploading, and the backup indexes it afterwards.
+#[test]
+fn a_mark_that_is_older_than_its_packs_entry_costs_no_data() {
+    let (folder, repository) = new_repository();
+    let image = Image::full(PART, 1);
+    let backup = back_up(&repository, request(1, &[&image]));
+    forge_index(folder.path(), |index| {
+        let mark = |pack: &serde_json::Value| serde_json::json!({ "id": pack["id"], "blobs": [], "size": 1, "time": "2020-01-01T00:00:00Z" });
+        let marks = Vec::from_iter(index["packs"].as_array().unwrap().iter().map(mark));
+        *index = serde_json::json!({ "packs": [], "packs_to_delete": marks });
+    });
+
+    (0..2).for_each(|_| repository.prune().unwrap());
+    assert_restores(&repository, &backup, 0, &image);
+    run(restic(folder.path()).args(["check", "--read-data"]));
+}
+
 #[test]
 fn a_forged_index_is_blamed_and_costs_no_data() {
     let (folder, repository) = new_repository();

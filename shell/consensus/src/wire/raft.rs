@@ -35,7 +35,7 @@ pub(crate) struct VoteResponse {
 }
 
 /// A chunk of a snapshot.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct InstallSnapshotRequest {
     pub vote: Vote,
     pub meta: ChunkMeta,
@@ -44,7 +44,7 @@ pub(crate) struct InstallSnapshotRequest {
     pub done: bool,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ChunkMeta {
     pub last_log_id: Option<LogId>,
     pub last_membership: StoredMembership,
