@@ -256,7 +256,7 @@ fn proxy_for(url: &str, variable: impl Fn(&str) -> Option<String>) -> Option<Pro
     let proxy = first_of(own).or_else(|| first_of(&["all_proxy", "ALL_PROXY"]))?;
 
     let exceptions = first_of(&["no_proxy", "NO_PROXY"]).unwrap_or_default();
-    Matcher::builder().all(&proxy).no(exceptions).build().intercept(&url.parse().ok()?)?;
+    Matcher::builder().all(&proxy).no(exceptions).build_lossy().intercept(&url.parse().ok()?)?;
     Proxy::new(&proxy).ok()
 }
 
