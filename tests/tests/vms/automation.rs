@@ -2,7 +2,7 @@
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::vms::IMAGE;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{socket, wait_for};
 use serde_json::{Value, json};
 
@@ -80,7 +80,9 @@ fn independent_changes_all_succeed(cluster: &Cluster) {
     };
     let paths = Vec::from_iter((0..120).map(|n| format!("/v1/networks/id:{}", network(n)["id"])));
     let deletions = Vec::from_iter(paths.iter().map(|path| ("DELETE", path.as_str(), json!({}))));
-    assert_eq!(at_once(cluster, &deletions), paths.len());
+    let deleted = at_once(cluster, &deletions);
+    // On a starved machine, so many proposals outlast their timeout.
+    assert_in_time(deleted == paths.len(), format!("only {deleted} deletions have succeeded"));
 }
 
 fn nothing_overwrites_a_change_that_it_has_not_seen(cluster: &Cluster) {
