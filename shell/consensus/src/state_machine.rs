@@ -95,7 +95,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             (state, replies)
         })
         .await;
-        self.writer.note_format(state.map.format);
         self.state = state;
 
         for (responder, reply) in responders.into_iter().zip(replies) {

@@ -39,7 +39,7 @@ fn wait_for_backups(cluster: &Cluster) {
 /// its disk.
 fn lose_site(apps: u64) -> (Cluster, Value) {
     let mut old = start(1);
-    old.add_image();
+    old.add_idle_image();
     add_cheap_target(&old, "nas", &old.folder().join("repo"));
     let run = |command: &str| old.run(1, command);
 

@@ -45,7 +45,7 @@ fn a_host_stays_alive_and_answers_while_guests_start_and_stop_on_a_hung_data_dir
     let folder = tempfile::tempdir().expect("a temporary directory");
     let (flushes, environment) = FlushFaults::new(folder.path());
     let cluster = Cluster::with(Options { environment, ..Options::new(3) });
-    cluster.add_image();
+    cluster.add_idle_image();
     for name in ["stops", "starts"] {
         cluster.run_vm(name, &["--no-ha"]);
     }

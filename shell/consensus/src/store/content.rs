@@ -59,7 +59,7 @@ impl Loaded {
 
 /// An open database file and its content.
 pub(super) struct LoadedFile {
-    pub(super) database: Box<dyn Database>,
+    pub(super) database: Database,
     /// Sequence number of the file's last transaction.
     pub(super) number: u64,
     pub(super) loaded: Loaded,

@@ -7,7 +7,7 @@
 //! after a crash between the two flushes, or after an older file was restored.
 
 use super::content::{Loaded, LoadedFile, read_file};
-use super::database::{Database, UPGRADED, mark_upgraded};
+use super::database::Database;
 use super::rewrite::{is_bad_sector, put_aside, replace};
 use super::{DatabaseDamage, StoreError};
 use holdfast_types::HostId;
@@ -21,25 +21,10 @@ pub(super) const COPY: &str = "control.copy.redb";
 /// The two mirrored database files, open and identical. The field order closes `main` last, so a process that
 /// acquires the lock on `main` can open both.
 pub(crate) struct Pair {
-    pub(super) copy: Box<dyn Database>,
-    pub(super) main: Box<dyn Database>,
+    pub(super) copy: Database,
+    pub(super) main: Database,
     /// Sequence number of the last transaction.
     pub(super) number: u64,
-    /// True once this process has made sure that the current version of redb has the files.
-    is_upgraded: bool,
-}
-
-impl Pair {
-    /// Passes the files on to the current version of redb.
-    pub(super) fn upgraded(self, dir: &Path, host: HostId) -> Result<Self, StoreError> {
-        if self.is_upgraded || dir.join(UPGRADED).exists() {
-            return Ok(Self { is_upgraded: true, ..self });
-        }
-
-        drop(self);
-        mark_upgraded(dir).map_err(|source| StoreError::Io { path: dir.into(), source })?;
-        Ok(open(dir, host)?.pair)
-    }
 }
 
 /// The result of opening the database.
@@ -118,7 +103,7 @@ pub(crate) fn open(dir: &Path, host: HostId) -> Result<Opened, StoreError> {
 }
 
 /// Works on both files in parallel, so that their flushes overlap.
-pub(super) fn for_both<F: Sync + ?Sized, T: Send, E: Send>(
+pub(super) fn for_both<F: Sync, T: Send, E: Send>(
     main: &F,
     copy: &F,
     work: impl Fn(&F) -> Result<T, E> + Sync,
@@ -148,11 +133,7 @@ pub(crate) fn reopen_after_failure(dir: &Path, host: HostId) -> Result<Pair, Sto
 
 fn opened(main: LoadedFile, copy: LoadedFile, mended: Option<DatabaseDamage>) -> Opened {
     let LoadedFile { database, number, loaded } = main;
-    Opened {
-        pair: Pair { copy: copy.database, main: database, number, is_upgraded: false },
-        loaded,
-        repaired: mended,
-    }
+    Opened { pair: Pair { copy: copy.database, main: database, number }, loaded, repaired: mended }
 }
 
 /// Moves both unusable database files aside. Returns the new path of the first file.

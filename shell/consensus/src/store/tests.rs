@@ -3,7 +3,7 @@
 use super::*;
 use crate::raft_types::{Entry, LogId, Proposal, SnapshotMeta, TypeConfig, Vote};
 use crate::state_machine::StateMachine;
-use holdfast_cluster::{Command, Format, PoolCommand};
+use holdfast_cluster::{Command, PoolCommand};
 use openraft::storage::RaftLogStorage;
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::vote::leader_id_adv::CommittedLeaderId;
@@ -146,12 +146,7 @@ fn voted() -> TempDir {
 }
 
 fn vote(dir: &TempDir, term: u64) {
-    vote_in(Format::KNOWN, dir, term);
-}
-
-fn vote_in(format: Format, dir: &TempDir, term: u64) {
     let (writer, ..) = writer(dir, 1).expect("the database opens");
-    writer.note_format(format);
     let vote = crate::codec::encode(&Vote::new(term, 1)).expect("it can be written");
     futures::executor::block_on(writer.put_vote(vote)).expect("it is written");
     drop(writer);
@@ -159,39 +154,6 @@ fn vote_in(format: Format, dir: &TempDir, term: u64) {
     while matches!(database::open(&dir.path().join(FILES[0])), Err(database::Failure::InUse)) {
         std::thread::yield_now();
     }
-}
-
-#[test]
-fn the_files_stay_with_the_earlier_library_until_the_upgrade_is_confirmed() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let marker = dir.path().join(database::UPGRADED);
-    vote_in(Format::V0_2, &dir, 3);
-    assert!(!marker.exists());
-    drop(redb_2::Database::open(dir.path().join(FILES[1])).expect("a downgraded host opens it"));
-
-    vote_in(Format::V0_3, &dir, 4);
-    assert!(marker.exists());
-    let (held, loaded, mended) = writer(&dir, 1).expect("it opens");
-    assert_eq!((loaded.vote, mended), (Some(Vote::new(4, 1)), None));
-    let second = Writer::open(dir.path(), HostId(1)).err();
-    assert!(matches!(second, Some(StoreError::InUse { .. })), "{second:?}");
-    drop(held);
-}
-
-/// An operator may restore `control.redb` alone.
-#[test]
-fn an_upgraded_file_opens_without_its_neighbours() {
-    let dir = voted();
-    let (thread, ..) = writer(&dir, 1).expect("it opens");
-    let entry = |n| Entry { log_id: log_id(n), payload: EntryPayload::Blank };
-    let rows = (0..2000).map(|n| (n, crate::codec::encode(&entry(n)).expect("it can be written")));
-    futures::executor::block_on(thread.append(rows.collect())).expect("it is written");
-
-    let restored = tempfile::tempdir().expect("a temporary directory");
-    std::fs::copy(dir.path().join(FILES[0]), restored.path().join(FILES[0])).expect("a copy");
-    vote(&restored, 4);
-    let (_, loaded, mended) = writer(&restored, 1).expect("it opens");
-    assert_eq!((loaded.vote, loaded.log.len(), mended), (Some(Vote::new(4, 1)), 2000, None));
 }
 
 fn cut(path: &Path) {

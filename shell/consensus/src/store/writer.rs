@@ -17,14 +17,12 @@ use super::pair::{Pair, for_both, open, reopen_after_failure};
 use super::{DatabaseDamage, StoreError};
 use crate::codec;
 use crate::raft_types::LogId;
-use holdfast_cluster::Format;
 use holdfast_types::HostId;
 use parking_lot::Mutex;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -67,7 +65,6 @@ pub(crate) struct Writer {
     progress: WriteMonitor,
     /// The last log entry covered by the newest snapshot submitted to the thread.
     snapshot: Arc<Mutex<Option<LogId>>>,
-    may_upgrade: Arc<AtomicBool>,
 }
 
 impl Writer {
@@ -82,8 +79,7 @@ impl Writer {
         let (ready, opened) = sync_channel(1);
         let progress = WriteMonitor::default();
         let thread_progress = progress.clone();
-        let may_upgrade = Arc::<AtomicBool>::default();
-        let mut files = Files { dir: dir.to_owned(), host, pair: None, may_upgrade: may_upgrade.clone() };
+        let mut files = Files { dir: dir.to_owned(), host, pair: None };
 
         let thread = std::thread::Builder::new().name("control-db".into());
         let spawned = thread.spawn(move || match open(&files.dir, host) {
@@ -105,12 +101,7 @@ impl Writer {
         // redb panics, which it does on some kinds of damage.
         let (loaded, mended) = opened.recv().unwrap_or_else(|_| Err(gave_up()))?;
         let last = loaded.snapshot.as_ref().and_then(|snapshot| snapshot.meta.last_log_id);
-        Ok((Writer { jobs, progress, snapshot: Arc::new(Mutex::new(last)), may_upgrade }, loaded, mended))
-    }
-
-    /// Tells the thread the cluster's format. Once no host can be downgraded, its next write upgrades the files.
-    pub(crate) fn note_format(&self, format: Format) {
-        self.may_upgrade.fetch_or(format >= Format::V0_3, Relaxed);
+        Ok((Writer { jobs, progress, snapshot: Arc::new(Mutex::new(last)) }, loaded, mended))
     }
 
     pub(crate) fn monitor(&self) -> WriteMonitor {
@@ -223,7 +214,6 @@ struct Files {
     host: HostId,
     /// The open files. `None` after a failure, until they are reopened.
     pair: Option<Pair>,
-    may_upgrade: Arc<AtomicBool>,
 }
 
 fn run(mut files: Files, queue: &Receiver<Job>, progress: &WriteMonitor) {
@@ -287,15 +277,11 @@ fn try_write(files: &mut Files, jobs: &[Job]) -> Result<(), StoreError> {
     let dir = &files.dir;
     let host = files.host;
     let pair = files.pair.take();
-    let may_upgrade = files.may_upgrade.load(Relaxed);
     // Treat a panic as a failed write, because redb panics on some kinds of damage. Move `pair` into the
     // closure, so that a panic closes the files during unwinding. If they were closed later, redb would write
     // on close and block on the interrupted transaction.
     let written = catch_unwind(AssertUnwindSafe(move || {
         let mut pair = pair.map_or_else(|| reopen_after_failure(dir, host), Ok)?;
-        if may_upgrade {
-            pair = pair.upgraded(dir, host)?;
-        }
         commit_to_both(&mut pair, jobs).map_err(|failure| failure.at(dir))?;
         Ok(pair)
     }));
@@ -316,12 +302,12 @@ fn commit_to_both(pair: &mut Pair, jobs: &[Job]) -> Result<(), Failure> {
     pair.number += u64::from(flushes);
     let number = pair.number.to_le_bytes();
 
-    let commit = |database: &(dyn Database + 'static)| {
+    let commit = |database: &Database| {
         let mut changes = changes_of(jobs);
         changes.push(Change::Put(NUMBER, &number));
         database.commit(&changes, flushes)
     };
-    for_both(&*pair.main, &*pair.copy, commit).map(drop)
+    for_both(&pair.main, &pair.copy, commit).map(drop)
 }
 
 fn changes_of(jobs: &[Job]) -> Vec<Change<'_>> {
@@ -340,6 +326,7 @@ fn changes_of(jobs: &[Job]) -> Vec<Change<'_>> {
             }
             #[cfg(test)]
             WriteOp::Panic(left) => {
+                use std::sync::atomic::Ordering::Relaxed;
                 let is_left = left.try_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok();
                 assert!(!is_left, "the library gives up");
             }
