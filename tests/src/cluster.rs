@@ -409,10 +409,10 @@ impl Cluster {
 
     // ---- the command line -----------------------------------------------------------------------------
 
-    /// Runs `holdfast` against a host. Returns stdout on success and all output on failure.
+    /// Runs the host's own `holdfast` against it. Returns stdout on success and all output on failure.
     pub fn try_cli(&self, n: usize, arguments: &[&str]) -> Result<String, String> {
         let dir = self.dir(n).to_string_lossy();
-        let program = binary().to_string_lossy();
+        let program = self.host(n).program.to_string_lossy();
         let host = namespaces::name(n);
         let of_host = ["ip", "netns", "exec", &host, &program];
         let line = if self.namespaces.is_some() { &of_host[..] } else { &of_host[4..] };
