@@ -49,7 +49,8 @@ fn package_installs(cluster: &Cluster, version: &str, program: &Path) -> bool {
     let script = r#"cd "$1"; printf '#!/bin/sh\nexec "%s" "$@" --dir host1\n' "$2" >holdfast; chmod +x holdfast
         PATH=$PWD:$PATH sh "$0" upgrade "$3""#;
     let preinst = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/debian/preinst");
-    let (folder, program) = (cluster.folder().to_string_lossy(), program.to_string_lossy());
+    let folder = cluster.folder().to_string_lossy();
+    let program = program.to_string_lossy();
     let refusal = run("sh", &["-ec", script, preinst, &folder, &program, version]).err();
     assert!(refusal.iter().all(|said| said.contains("nothing was installed")), "{refusal:?}");
     refusal.is_none()
