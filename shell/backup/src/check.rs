@@ -79,10 +79,12 @@ impl Repository {
 
     /// Deletes damaged files before a pruning, which might otherwise keep the bad copy of a chunk and delete the good
     /// copy. Fails, and deletes nothing, while a backup needs data that is left in the damaged files.
-    pub(crate) fn discard_damage(&self, Snapshots { readable, wrong, .. }: Snapshots) -> Result<()> {
-        let mut survey = Survey::new(self, &|| {})?;
+    ///
+    /// The survey must be younger than the list of snapshots.
+    pub(crate) fn discard_damage(&self, survey: &mut Survey<'_>, snapshots: Snapshots) -> Result<()> {
+        let Snapshots { readable, wrong, .. } = snapshots;
         let (replaceable, others): (Vec<_>, Vec<_>) =
-            incomplete(&mut survey, readable)?.into_iter().partition(is_replaceable);
+            incomplete(survey, readable)?.into_iter().partition(is_replaceable);
         if let Some(id) = wrong.into_iter().chain(others.iter().map(|snapshot| *snapshot.id)).next() {
             return Err(Error::damaged(format!("backup {id} is not complete")));
         }

@@ -111,10 +111,12 @@ impl Repository {
             });
             self.remove_snapshots(old.map(|snapshot| snapshot.id))?;
             let known = all.readable.iter().map(|snapshot| *snapshot.id).collect();
-            self.discard_damage(all)?;
+            let mut survey = Survey::new(self, &|| {})?;
+            self.discard_damage(&mut survey, all)?;
             let repository = self.opened()?;
             let plan = self.plan_pruning(known, || {
-                let view = Survey::new(self, &|| {})?.without_outdated_marks()?;
+                survey.refresh()?;
+                let view = survey.without_outdated_marks()?;
                 let plan = self.explain(view.prune_plan(options))?;
                 if plan.stats.packs_to_delete.recover == 0 || options.instant_delete {
                     return Ok(plan);
@@ -122,7 +124,9 @@ impl Repository {
 
                 // A backup that has just ended needs marked packs. Rustic would move them to a list that neither restic
                 // nor Holdfast reads. The survey returns them to the index instead.
-                self.discard_damage(self.snapshots_to_change()?.complete()?)?;
+                let all = self.snapshots_to_change()?.complete()?;
+                survey.refresh()?;
+                self.discard_damage(&mut survey, all)?;
                 Err(backups_kept_arriving())
             })?;
             self.explain(repository.prune(options, plan))
@@ -136,7 +140,7 @@ impl Repository {
     fn plan_pruning(
         &self,
         mut known: BTreeSet<Id>,
-        plan: impl Fn() -> Result<PrunePlan>,
+        mut plan: impl FnMut() -> Result<PrunePlan>,
     ) -> Result<PrunePlan> {
         for _ in 0..PLAN_ATTEMPTS {
             let error = match plan() {

@@ -14,7 +14,7 @@ impl Survey<'_> {
     /// Removes the marks of packs that the index also offers. Returns the repository with exactly the resulting index.
     ///
     /// A backup may index a pack after a pruning has marked it. Rustic would believe the earlier entry.
-    pub(crate) fn without_outdated_marks(self) -> Result<rustic_core::Repository<OpenStatus>> {
+    pub(crate) fn without_outdated_marks(&self) -> Result<rustic_core::Repository<OpenStatus>> {
         let offered: BTreeSet<Id> =
             self.listings.values().flat_map(|it| it.offered.keys().copied()).collect();
         let mut files: IndexFiles = self.listings.iter().map(|(id, it)| (*id, it.content.clone())).collect();

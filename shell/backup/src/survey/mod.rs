@@ -323,7 +323,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Deletes the damaged files, and corrects the index in the target. No snapshot may need them.
-    pub(crate) fn discard_damaged_files(self) -> Result<()> {
+    pub(crate) fn discard_damaged_files(&self) -> Result<()> {
         let files = &self.repository.storage.files;
         for (id, listing) in self.listings.iter().filter(|(_, listing)| !self.is_correct(listing)) {
             self.save(self.corrected(*id, listing)?)?;
