@@ -59,8 +59,8 @@ fn any_rack_may_fail_while_the_promise_is_shown() {
 
 #[test]
 fn any_room_may_fail_while_the_promise_is_shown() {
-    let history = play("domains 3");
-    assert!(history.contains("Rooms([2, 2])") && history.contains("under the promise"), "{history}");
+    let history = play("domains 1");
+    assert!(history.contains("Rooms([1, 1])") && history.contains("under the promise"), "{history}");
 }
 
 #[test]

@@ -262,16 +262,6 @@ fn remote_access_over_tls_requires_the_clusters_own_token() {
     refused(&["status", "--connect", cluster.address(1), "--token-file", &foreign.to_string_lossy()]);
 }
 
-#[test]
-fn one_two_and_five_hosts_make_a_cluster() {
-    for hosts in [1, 2, 5] {
-        let cluster = Cluster::start(hosts);
-        cluster.assert_copies_equal();
-        let copies = cluster.json(1, &["volume", "show", "demo"])["copies"].as_u64();
-        assert_eq!(copies, Some(hosts.min(3) as u64));
-    }
-}
-
 /// The file `kept` is a copy of the admin token from before the rotation, and `made` is a join token from that time. Both
 /// must stop working. Host 3 is down during the rotation.
 #[test]

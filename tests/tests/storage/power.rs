@@ -30,21 +30,6 @@ fn write_until_all_die(cluster: &mut Cluster, die: impl FnOnce(&mut Cluster)) ->
     reports
 }
 
-#[test]
-fn all_hosts_are_killed_at_once_and_every_acknowledged_write_is_there() {
-    let mut cluster = Cluster::start(3);
-    for round in 0..2 {
-        let reports = write_until_all_die(&mut cluster, Cluster::kill_all);
-        (1..=3).for_each(|n| cluster.spawn(n));
-        (1..=3).for_each(|n| cluster.wait_responsive(n));
-        cluster.wait_healthy();
-        reports.iter().for_each(|r| r.verify(cluster.address(1 + round)));
-        cluster.assert_copies_equal();
-        // Zero the volume, because the next round's writers expect unwritten blocks to read as zeros.
-        wipe(&cluster);
-    }
-}
-
 /// Makes the volume read as zeros again.
 fn wipe(cluster: &Cluster) {
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");

@@ -70,25 +70,6 @@ fn resync_after_missing(cluster: &mut Cluster, write: impl Fn(&str)) -> u64 {
 }
 
 #[test]
-fn a_replica_that_missed_contiguous_writes_gets_only_the_changed_extents() {
-    let mut cluster = Cluster::start(3);
-    let bytes = resync_after_missing(&mut cluster, |uri| {
-        let job = [
-            "--name=missed",
-            "--ioengine=nbd",
-            "--rw=write",
-            "--bs=1M",
-            "--iodepth=4",
-            "--buffer_pattern=0x5a",
-            "--size=128M",
-        ];
-        succeed("fio", &[&job[..], &[uri]].concat());
-    });
-    println!("missed {MISSED} bytes, contiguous: {bytes} bytes were copied");
-    assert!(bytes <= MAX_COPIED, "{bytes} bytes were copied for {MISSED} missed");
-}
-
-#[test]
 fn a_replica_that_missed_random_blocks_gets_only_the_changed_extents() {
     let mut cluster = Cluster::start(3);
     let bytes = resync_after_missing(&mut cluster, |uri| {

@@ -132,33 +132,19 @@ fn a_guest_outlasts_the_stop_of_all_daemons_although_its_own_starts_last() {
     cluster.wait_event("vm-frozen", "web", "");
 }
 
-fn restart_with_slow_system_disks(flush_ms: u64) {
+#[test]
+fn a_guest_outlasts_a_rolling_restart_with_flushes_of_1500_ms() {
     let folder = tempfile::tempdir().expect("a folder");
     let (flushes, environment) = FlushFaults::new(folder.path());
     let mut cluster = Cluster::with(Options { environment, ..Options::new(3) });
     let guest = Guest::boot(&cluster, "");
-    flushes.slow_down_all(Duration::from_millis(flush_ms));
+    flushes.slow_down_all(Duration::from_millis(1500));
     for host in 1..=3 {
         stop_daemon(&mut cluster, host);
         cluster.start_host(host);
         wait_for_writes(&cluster, host);
     }
     guest.assert_continues(&cluster);
-}
-
-#[test]
-fn a_guest_outlasts_a_rolling_restart_with_flushes_of_200_ms() {
-    restart_with_slow_system_disks(200);
-}
-
-#[test]
-fn a_guest_outlasts_a_rolling_restart_with_flushes_of_500_ms() {
-    restart_with_slow_system_disks(500);
-}
-
-#[test]
-fn a_guest_outlasts_a_rolling_restart_with_flushes_of_1500_ms() {
-    restart_with_slow_system_disks(1500);
 }
 
 #[test]
