@@ -30,6 +30,7 @@ mod reference;
 mod refusal;
 mod text;
 mod vmware;
+mod vmware_settings;
 mod vmx;
 mod xml;
 

@@ -266,3 +266,38 @@ fn a_fact_that_libvirt_states_is_imported_or_reported() {
     let with_keys = import(text.replace("</os>", "<nvram template='OVMF_VARS_4M.ms.fd'/></os>"));
     assert_eq!((vm.settings.secure_boot, with_keys.settings.secure_boot), (Some(false), Some(true)));
 }
+
+#[test]
+fn a_setting_of_a_device_is_reported_unless_it_is_covered_or_switched_off() {
+    let added = |lines: &str| {
+        let usual = import(VMX).differences.left_out;
+        let mut all = import(format!("{VMX}usb.present = \"TRUE\"\n{lines}\n")).differences.left_out;
+        all.retain(|line| !usual.contains(line));
+        all.concat()
+    };
+    let cases = [
+        ("usb.autoConnect.device0 = \"vid:0529 pid:0001\"", "the USB device vid:0529 pid:0001"),
+        ("usb.autoConnect.device1 = \"\"", ""),
+        (
+            "sched.scsi0:2.throughputCap = \"500\"",
+            "the limit of 500 IOPS on scsi0:2; set it with `holdfast vm disk set`",
+        ),
+        ("sched.scsi0:2.throughputCap = \"off\"\nsched.scsi0:2.shares = \"normal\"", ""),
+        ("sched.scsi0:3.throughputCap = \"500\"", ""),
+        ("sched.mem.min = \"2048\"\nsched.cpu.units = \"mhz\"", "the setting sched.mem.min"),
+        ("ethernet0.novelty = \"sesame\"\nethernet0.dvs.portId = \"7\"", "the setting ethernet0.novelty"),
+    ];
+    for (lines, expected) in cases {
+        assert_eq!(added(lines), expected, "{lines}");
+    }
+
+    let disk = "<HostResource>ovf:/disk/db</HostResource>";
+    let limited =
+        format!(r#"{disk}<Limit>500</Limit><v:Config v:key="backing.writeThrough" v:value="true"/>"#);
+    let dongle =
+        r#"<v:ExtraConfig v:key="usb.autoConnect.device0" v:value="vid:0529"/></VirtualHardwareSection>"#;
+    let left_out =
+        import(OVF.replace(disk, &limited).replace("</VirtualHardwareSection>", dongle)).differences.left_out;
+    assert_says(&left_out, &["the setting Limit of", "the USB device vid:0529"]);
+    assert!(!left_out.concat().contains("writeThrough"), "{left_out:?}");
+}

@@ -6,6 +6,7 @@
 use crate::description::{Guest, Link, MAX_DEVICES, Model};
 use crate::text::{identifier, number, unescape};
 use crate::vmware::{self, Address, CONTROLLERS};
+use crate::vmware_settings::describe_lost;
 use crate::{Description, Disk, DiskSource, Format, Found, Interface, Reference, Refusal};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
@@ -113,6 +114,8 @@ impl Vmx {
         };
 
         self.add_devices(&mut vm, folder)?;
+        let is_present = |device: &str| self.is_on(&format!("{device}.present"));
+        vm.left_out.extend(self.0.iter().filter_map(|(key, value)| describe_lost(key, value, is_present)));
         vmware::note_features(&mut vm, |key| self.is_on(key));
         Ok(vm)
     }

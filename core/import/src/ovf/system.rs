@@ -4,6 +4,7 @@ use super::{Package, bytes};
 use crate::description::{Guest, Link, MAX_DEVICES, Model};
 use crate::text::{identifier, number};
 use crate::vmware::{self, Address, is_true};
+use crate::vmware_settings::{describe_lost, is_lost};
 use crate::xml::{Node, attribute, child, children, entries, field, own};
 use crate::{Description, Disk, DiskSource, Interface, Refusal};
 use alloc::{format, string::String, string::ToString, vec::Vec};
@@ -66,6 +67,7 @@ pub(super) fn read<'a>(package: &Package<'a>, system: Node<'a>) -> Result<Descri
         add_virtualbox(&mut vm, machine)?;
     }
 
+    vm.left_out.extend(settings(hardware).filter_map(|(key, value)| describe_lost(key, value, |_| true)));
     vmware::note_features(&mut vm, is_on);
     if system.ancestors().any(|it| entries(it, "ProductSection", "Property").next().is_some()) {
         vm.left_out
@@ -81,6 +83,19 @@ pub(super) fn read<'a>(package: &Package<'a>, system: Node<'a>) -> Result<Descri
 fn config<'a>(of: Node<'a>, key: &str) -> Option<&'a str> {
     let entry = of.children().find(|it| own(*it, "key").is_some_and(|it| it.eq_ignore_ascii_case(key)))?;
     own(entry, "value").filter(|value| !value.is_empty())
+}
+
+/// Returns all of VMware's settings for a VM or a device, each with its key.
+fn settings<'a>(of: Node<'a>) -> impl Iterator<Item = (&'a str, &'a str)> {
+    of.children().filter_map(|entry| own(entry, "key").zip(own(entry, "value")))
+}
+
+/// Describes the settings, limits and reservations that a device loses, although the VM gets the device.
+fn lost_settings(item: Node<'_>) -> impl Iterator<Item = String> {
+    let name = ["ElementName", "ResourceType"].into_iter().find_map(|it| field(item, it)).unwrap_or_default();
+    let shares = ["Limit", "Reservation"].into_iter().filter_map(move |key| Some((key, field(item, key)?)));
+    let lost = settings(item).chain(shares).filter(|(key, value)| is_lost(key, value));
+    lost.map(move |(key, _)| format!("the setting {key} of {name:?}"))
 }
 
 fn guest(system: Node<'_>) -> Guest {
@@ -131,8 +146,12 @@ fn add_devices<'a>(vm: &mut Description, package: &Package<'a>, system: Node<'a>
             )
             | (_, "vmware.vmci")
                 if package.file_id(item).is_none() => {}
-            _ => vm.left_out.push(other_device(item, package.file_name(item))),
+            _ => {
+                vm.left_out.push(other_device(item, package.file_name(item)));
+                continue;
+            }
         }
+        vm.left_out.extend(lost_settings(item));
     }
 
     // The interfaces get the names that they would have in a VMX file.
