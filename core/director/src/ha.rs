@@ -5,6 +5,7 @@ use crate::HostIndex;
 use crate::migration::PlannedMigration;
 use crate::outage::{has_majority_without, responding_voters};
 use crate::promise::{hosts_without_domain, working_domains};
+use crate::vms::is_held_by_disarming;
 use crate::waiting::keeps_room;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -130,7 +131,7 @@ impl Outage {
     }
 
     /// Returns the reason why the VM would not restart, whatever room the other hosts have.
-    fn obstacle(&self, hosts: &HostIndex, vm: &Vm) -> Option<String> {
+    fn obstacle(&self, hosts: &HostIndex, vm: &Vm, clock: UnixSeconds) -> Option<String> {
         let is_lost = |volume| self.lost_volumes.contains(&volume);
         let why = match self.extent {
             Extent::Capacity => return None,
@@ -140,7 +141,10 @@ impl Outage {
             Extent::Domain if self.lacks_majority => {
                 "the control plane would have no majority without this domain"
             }
-            Extent::Host if vm.spec.volumes().any(is_lost) => {
+            Extent::Host | Extent::Domain if is_held_by_disarming(hosts.map, vm, clock) => {
+                "high availability is disarmed; `holdfast ha arm` ends that"
+            }
+            Extent::Host if needed_volumes(hosts.map, vm).any(is_lost) => {
                 "this host has the only copy of some of its data"
             }
             Extent::Domain if needed_volumes(hosts.map, vm).any(is_lost) => {
@@ -263,7 +267,7 @@ fn restart<'a>(
 ) -> impl Iterator<Item = Restart<'a>> {
     vms.sort_by_cached_key(|vm| hosts.start_rank(vm));
     vms.into_iter().map(move |vm| {
-        if let Some(why) = outage.obstacle(&hosts, vm) {
+        if let Some(why) = outage.obstacle(&hosts, vm, clock) {
             return (vm, Err(why), None);
         }
         let to = hosts.place(vm, clock).inspect(|host| hosts.start(vm, *host));

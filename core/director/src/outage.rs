@@ -1,8 +1,26 @@
 //! Predicts what a host's absence means for the control plane and for the volumes.
 
+use alloc::borrow::Cow;
 use alloc::collections::BTreeSet;
-use holdfast_cluster::{ClusterMap, HostFault};
+use alloc::vec::Vec;
+use holdfast_cluster::{ClusterMap, Command, HostCommand, HostFault, apply};
 use holdfast_types::{HostId, VolumeId, seal_quorum};
+
+/// Returns the running hosts other than `host` that are in maintenance. Their operators may switch them off at any moment.
+pub fn others_in_maintenance(map: &ClusterMap, host: HostId) -> Vec<HostId> {
+    map.in_maintenance().filter(|other| *other != host && map.is_responsive(*other)).collect()
+}
+
+/// Returns the map in which the leader has marked `hosts` as down.
+pub fn with_hosts_down<'a>(map: &'a ClusterMap, hosts: &[HostId]) -> Cow<'a, ClusterMap> {
+    let mut after = Cow::Borrowed(map);
+    for host in hosts.iter().filter_map(|id| map.hosts.get(id)) {
+        let down = HostCommand::Down { host: host.id, incarnation: host.incarnation };
+        // The command was derived from this map, so it cannot fail.
+        let _ = apply(after.to_mut(), Command::Host(down));
+    }
+    after
+}
 
 /// Returns true if more than half of the `voters` would still respond and write without `host`.
 pub fn has_majority_without(map: &ClusterMap, voters: &[HostId], host: HostId) -> bool {

@@ -323,10 +323,8 @@ impl VmScheduler {
 
     /// Returns true if the VM needs a new process.
     pub(crate) fn is_due(&self, now: Time, clock: UnixSeconds, map: &ClusterMap, vm: &Vm) -> bool {
-        let has_host = vm.run.is_some_and(|run| {
-            !self.is_guest_lost(now, map, vm, run.host)
-                || clock < map.disarmed_until && !map.is_former_member(run.host)
-        });
+        let has_host = vm.run.is_some_and(|run| !self.is_guest_lost(now, map, vm, run.host))
+            || is_held_by_disarming(map, vm, clock);
         vm.should_run() && !has_host && !self.can_roll_back(now, map, vm)
     }
 
@@ -481,6 +479,11 @@ impl VmScheduler {
             (host, None) => host.is_none(),
         }
     }
+}
+
+/// Returns true if the VM stays on its host even if that fails, because high availability is disarmed.
+pub(crate) fn is_held_by_disarming(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> bool {
+    clock < map.disarmed_until && vm.run.is_some_and(|run| !map.is_former_member(run.host))
 }
 
 /// Returns the reason for a delay if the VM has crashed repeatedly and must not restart yet.

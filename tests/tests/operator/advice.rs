@@ -35,6 +35,12 @@ fn the_advice_before_a_stop_names_only_volumes_that_would_wait_and_a_majority_at
     assert_eq!(said.lines().count(), 1, "one of two copies may stop without a warning: {said}");
     assert!(cluster.cli(first, &["ha", "show"]).contains("There is capacity"));
 
+    // A host in maintenance may be switched off at any moment, so the next one is not safe to stop.
+    cluster.cli(first, &["host", "maintenance", "on", &first.to_string()]);
+    let said = advice(&cluster, second);
+    assert!(said.contains(&format!("count as switched off: host-{first}.")), "{said}");
+    assert!(said.contains("Do not stop it yet") && said.contains("no majority"), "{said}");
+
     cluster.cli(first, &["host", "stop"]);
     cluster.wait_exit(first);
     let mut client = Client::connect(cluster.address(second), VOLUME, LIMIT).expect("the export opens");

@@ -236,3 +236,16 @@ fn no_restart_is_promised_while_it_needs_a_confirmation() {
     map.hosts.get_mut(&HostId(2)).unwrap().is_confirmed_off = true;
     assert_eq!(predict(&map), Ok(HostId(1)));
 }
+
+#[test]
+fn no_vm_is_predicted_to_restart_while_high_availability_is_disarmed() {
+    let mut map = cluster(3, 3, 3);
+    vms_with_copies(&mut map, &["a"], 100, 3);
+    start(&mut map, 1, 1);
+    let until = UnixSeconds(CLOCK.0 + 60);
+    must_apply(&mut map, Command::Vm(VmCommand::DisarmHa { until }));
+
+    let destination = |clock| predict_failover(&map, &[1, 2, 3].map(HostId), HostId(1), clock).remove(0).to;
+    assert!(destination(CLOCK).is_err_and(|why| why.contains("disarmed")));
+    assert!(destination(until).is_ok());
+}
