@@ -90,8 +90,9 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
         Operation::Measure => return Ok(json!(repository.measure()?)),
         Operation::ListReadable => return Ok(json!(repository.list_readable()?)),
         Operation::Manifest { backup } => return Ok(json!(repository.manifest(&backup)?)),
-        Operation::DataRanges { backup } => {
+        Operation::DataRanges { backup, checked } => {
             let reader = repository.reader(&backup, report_progress)?;
+            super::restore::check_readable(&reader, &checked)?;
             let all = (0..reader.manifest().disks.len()).map(|disk| reader.data_ranges(disk));
             return Ok(json!(all.collect::<Result<Vec<_>, _>>()?));
         }

@@ -1,6 +1,6 @@
 //! Writes the disks of a backup to volumes, and reports the points from which another worker can continue.
 
-use holdfast_backup::{DiskWriter, Error, PART_BYTES, Piece, Repository, ranges};
+use holdfast_backup::{DiskWriter, Error, PART_BYTES, Piece, Reader, Repository, ranges};
 use holdfast_cluster::{RestorePoint, RestoreState};
 use holdfast_worker::{Nbd, Report, overwrite, report_progress, send, volume_error};
 use std::io;
@@ -36,10 +36,7 @@ pub(super) fn run(
 
         let read = reader.read_disk(*position, point.offset, |piece| {
             if !state.accept_loss {
-                piece.check_whole(&disk.name).map_err(|error| Error {
-                    message: format!("{error}; --accept-loss restores the rest"),
-                    ..error
-                })?;
+                check_whole(&piece, &disk.name)?;
             }
 
             // Collect the ranges that the repository has lost, and those that the backup lacked from the start.
@@ -71,6 +68,28 @@ pub(super) fn run(
         point.offset = 0;
     }
     Ok(point)
+}
+
+/// Reads the disks at these positions, and fails if a part of them is damaged.
+pub(super) fn check_readable(reader: &Reader<'_>, positions: &[usize]) -> Result<(), Error> {
+    let disks: Vec<_> = positions.iter().map(|position| reader.disk(*position)).collect::<Result<_, _>>()?;
+    let total = disks.iter().map(|disk| disk.size).sum();
+
+    let mut done = 0;
+    for (position, disk) in positions.iter().zip(disks) {
+        reader.read_disk(*position, 0, |piece| {
+            report_progress(done + piece.range.end, total);
+            check_whole(&piece, &disk.name)
+        })?;
+        done += disk.size;
+    }
+    Ok(())
+}
+
+fn check_whole(piece: &Piece, disk: &str) -> Result<(), Error> {
+    let advise =
+        |error: Error| Error { message: format!("{error}; --accept-loss restores the rest"), ..error };
+    piece.check_whole(disk).map_err(advise)
 }
 
 /// A volume that reads as zeros until it is written.

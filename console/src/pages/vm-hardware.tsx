@@ -188,6 +188,7 @@ export const VmHardwareTab = ({ vm }: { vm: Vm }) => (
             { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => <State of={disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown")}>{disk.deleting ? "detaching, then deleted" : disk.detaching ? "detaching" : undefined}</State>, wide: true },
             { title: "Size", by: (disk) => disk.size, show: (disk) => <DiskSize of={disk} />, right: true },
             { title: "Bus", by: (disk) => disk.bus, show: (disk) => <>{disk.bus}{disk.pending_bus && <div class="dim">{disk.pending_bus} at next start</div>}</>, wide: true },
+            { title: "Serial number", by: (disk) => disk.serial ?? "", show: (disk) => disk.serial, wide: true },
             { title: "Limits", by: limitsText, show: (disk) => !disk.cloud_init && <DiskLimits vm={vm} of={disk} /> },
           ]} />
       </Section>

@@ -856,7 +856,7 @@ export type TaskState = "running" | "done" | "failed";
 export type Template = { boot: (BootDevice)[]; cdroms: (string)[]; cores_per_socket?: number; cpu?: string; cpus: number; disks: (TemplateDisk)[]; freeze?: boolean; high_availability: boolean; interfaces: (TemplateInterface)[]; memory: number; passes_on_login: boolean; physical_block_size?: number; priority: number; secure_boot?: boolean; tpm?: boolean; uefi: boolean; windows: boolean; };
 
 /** A disk of a template. */
-export type TemplateDisk = { bandwidth_limit?: number | null; bus: DiskBus; iops_limit?: number | null; read_only: boolean; size: number; volume: string; };
+export type TemplateDisk = { bandwidth_limit?: number | null; bus: DiskBus; iops_limit?: number | null; read_only: boolean; serial?: string | null; size: number; volume: string; };
 
 /** A network interface of a template. It has no MAC address, because each virtual machine gets its own. */
 export type TemplateInterface = { allowed: (Allowance)[]; down: boolean; model: InterfaceModel; network: string; rate?: number | null; };
@@ -975,7 +975,7 @@ export type VmBatch = { active: (string)[]; cancelled: number; done: number; fai
 export type VmCloudInit = { gateway?: string | null; has_password: boolean; instance_id?: string | null; ip?: string | null; name_servers?: (string)[]; password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; user_data_kind?: UserDataKind | null; user_data_sha256?: string | null; volume?: string | null; };
 
 /** A disk of a virtual machine. */
-export type VmDisk = { attaching: boolean; bandwidth_limit?: number | null; bus: DiskBus; cloud_init?: boolean; copies?: number; deleting?: boolean; detaching: boolean; iops_limit?: number | null; outlives_vm: boolean; pending_bus?: DiskBus | null; pending_limits?: boolean; pool?: string; read_only: boolean; size: number; volume: string; };
+export type VmDisk = { attaching: boolean; bandwidth_limit?: number | null; bus: DiskBus; cloud_init?: boolean; copies?: number; deleting?: boolean; detaching: boolean; iops_limit?: number | null; outlives_vm: boolean; pending_bus?: DiskBus | null; pending_limits?: boolean; pool?: string; read_only: boolean; serial?: string | null; size: number; volume: string; };
 
 /** Details of how a virtual machine stopped. */
 export type VmEnded = { at_ms: number; cause: string; host: number; host_name: string; reason: string; };

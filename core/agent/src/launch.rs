@@ -53,7 +53,7 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
     let disk = |disk: &Growing<VmDisk>| LaunchDisk {
         slot: disk.slot,
         export: export(disk.volume),
-        serial: format!("vol{}", disk.volume),
+        serial: disk.settings().serial(),
         physical_block_size: Some(vm.spec.settings.physical_block_size),
         reports_errors: map.may_have_unreadable_blocks(disk.volume),
         // A rollback can bring back a bus that takes no limits.

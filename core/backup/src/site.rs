@@ -50,6 +50,8 @@ pub struct LatestBackup {
     pub manifest: Result<Manifest, Error>,
     /// An upper bound of each disk's data. The list is empty if the backup does not state it.
     pub data_bytes: Vec<u64>,
+    /// The owner's latest backup that lacks no blocks, if this one lacks some.
+    pub last_whole: Option<Backup>,
 }
 
 /// The facts from a repository with which the restore of a site is planned.

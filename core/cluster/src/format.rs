@@ -46,6 +46,8 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_3, "backups of images and templates, and of all volumes by a policy for everything"),
     (Format::V0_3, "images, templates and snapshot schedules in the recycle bin"),
     (Format::V0_3, "the limit on the private ranges that new guests reach from the built-in network"),
+    (Format::V0_3, "clones, VMs from templates and restored VMs whose disks keep their serial numbers"),
+    (Format::V0_3, "restores beyond a pool's overcommit limit"),
     (Format::V0_3, "display names for the senders of mail"),
 ];
 

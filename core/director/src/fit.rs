@@ -265,6 +265,28 @@ pub(crate) fn ended(vm: &Vm, settings: &VmSettings) -> Vm {
     ended
 }
 
+/// The result of starting some VMs.
+#[derive(Clone, Debug, Default)]
+pub struct Starts {
+    /// The VMs that find no host.
+    pub pending: BTreeMap<VmId, PendingReason>,
+    /// The first host or domain whose failure would then leave VMs without a host.
+    pub exposed: Option<String>,
+}
+
+/// Plays the start of `vms`. Those that run count as having ended, so the result holds for their next starts too.
+pub fn play_starts(map: &ClusterMap, vms: &[&Vm], clock: UnixSeconds) -> Starts {
+    let mut after = Forecast::with(map, vms.iter().map(|vm| ended(vm, vm.settings_at_start())));
+    let started: BTreeSet<VmId> = vms.iter().map(|vm| vm.id).collect();
+    after.pending.retain(|vm, _| started.contains(vm));
+
+    // A single host has no reserve to keep.
+    let has_reserve = map.all_capabilities().count() > 1 && !vms.is_empty();
+    let exposed = vms_without_capacity(&after.map, clock).next().filter(|_| has_reserve);
+    let exposed = exposed.map(|(unit, _)| unit.describe(map));
+    Starts { pending: after.pending, exposed }
+}
+
 /// The cluster as it will be when the VMs that wait for their disks, their turn or their failover have started.
 struct Forecast {
     map: ClusterMap,

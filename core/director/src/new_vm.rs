@@ -5,7 +5,7 @@ use crate::HostIndex;
 use crate::fit::NoRoom;
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 use holdfast_cluster::{
-    ClusterMap, DEFAULT_COPIES, DEFAULT_POOL, DiskBus, DiskContent, Interface, NewDisk, NewVm, Vm,
+    ClusterMap, DEFAULT_COPIES, DEFAULT_POOL, DiskBus, DiskContent, Format, Interface, NewDisk, NewVm, Vm,
     needed_mib, usable_mib,
 };
 use holdfast_types::{DiskRole, Growing, HostId};
@@ -188,6 +188,10 @@ pub fn build(
         && let Some(first) = new.spec.make_mut().interfaces.first_mut()
     {
         first.make_mut().static_address = Some(address);
+    }
+
+    if map.format < Format::V0_3 {
+        new.serial_numbers.clear();
     }
 
     new.hosts = expected_hosts(map, &new);

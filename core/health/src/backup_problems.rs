@@ -29,7 +29,12 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
     // A volume in the bin needs no attention.
     for subject in interrupted.filter(|subject| !map.volumes_of(*subject).is_empty()) {
         let what = format!("the rollback, restore or creation of {} was interrupted", map.describe(subject));
-        found.push(problem(Code::RollbackUnfinished, subject, what));
+        let unfinished = problem(Code::RollbackUnfinished, subject, what);
+        let former = map.content_before_overwrite(map.volumes_of(subject).into_iter());
+        found.push(match former.and_then(|id| map.rollback_command(id)) {
+            Some(undo) => unfinished.advice(format!("repeat it, or undo it with `{undo}`")),
+            None => unfinished,
+        });
     }
 
     found.extend(crate::coverage_problems::check_coverage(map, now));

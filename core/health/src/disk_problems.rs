@@ -7,10 +7,10 @@ use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
     COPY_MEMORY_BYTES, ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS,
-    HostState, JOURNAL_WARNING_PERCENT, Reclaimable, ReplacementReason, Smart, Symptom, Unplaced, Waiting,
-    segments_needing_disk, segments_to_salvage, unmovable_copies, unplaced_copies,
+    HostState, JOURNAL_WARNING_PERCENT, Reclaimable, ReplacementReason, Smart, Symptom, Unplaced, Volume,
+    Waiting, segments_needing_disk, segments_to_salvage, unmovable_copies, unplaced_copies,
 };
-use holdfast_types::{HostId, Size};
+use holdfast_types::{HostId, Size, SnapshotId};
 
 /// Number of recovery points that a problem names.
 const MAX_NAMED: usize = 5;
@@ -230,23 +230,7 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
 
     // Report the volumes with unreadable blocks.
     let volumes: BTreeSet<_> = map.unreadable_segments.iter().map(|segment| segment.volume).collect();
-    for volume in volumes.iter().filter_map(|volume| map.volumes.get(volume)) {
-        let name = &volume.name;
-        let what = format!("volume {name} has blocks that no copy can read");
-        let next = match map.lineages.get(&volume.id).is_some_and(|lineage| !lineage.lost.is_empty()) {
-            true => format!(
-                "`holdfast volume losses {name}` lists those that a salvage gave up; restore or discard them, then run \
-                 `holdfast volume check {name}`, which lists any others"
-            ),
-            false => format!(
-                "`holdfast volume check {name}` lists them; restore the affected files from a backup, then run the \
-                 check again"
-            ),
-        };
-        found.push(
-            Problem::new(Code::BlocksUnreadable, Subject::new(ObjectType::Volume, name), what).advice(next),
-        );
-    }
+    found.extend(volumes.iter().filter_map(|volume| unreadable_blocks(map, map.volumes.get(volume)?)));
 
     // Report the volumes whose copies disagree.
     let volumes: BTreeSet<_> = map.differences.keys().map(|segment| segment.volume).collect();
@@ -264,6 +248,36 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
     }
 
     found
+}
+
+/// Returns the problem of a volume with blocks that no copy can read. The clones of a deleted volume have their own problems
+/// for the blocks that a salvage gave up.
+fn unreadable_blocks(map: &ClusterMap, volume: &Volume) -> Option<Problem> {
+    let has_losses = !map.segments_with_losses(SnapshotId::live(volume.id)).is_empty();
+    if volume.is_hidden() && has_losses {
+        return None;
+    }
+
+    let name = &volume.name;
+    let user = map.used_by(volume.id).map(|user| format!(", which is {user},")).unwrap_or_default();
+    let what = format!("volume {name}{user} has blocks that no copy can read");
+
+    let image = map.images.values().find(|image| image.volumes().any(|its| its == volume.id));
+    let next = match image {
+        Some(image) => format!(
+            "an image cannot be changed, so delete it with `holdfast image rm {}`; then restore it from a backup, or add \
+             it again",
+            image.name
+        ),
+        None if has_losses => format!(
+            "`holdfast volume losses {name}` lists those that a salvage gave up; restore or discard them, then run \
+             `holdfast volume check {name}`, which lists any others"
+        ),
+        None => format!(
+            "`holdfast volume check {name}` lists them; restore the affected files from a backup, then run the check again"
+        ),
+    };
+    Some(Problem::new(Code::BlocksUnreadable, Subject::new(ObjectType::Volume, name), what).advice(next))
 }
 
 /// Builds a problem whose summary is the disk's name followed by `what`.

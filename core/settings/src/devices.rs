@@ -4,15 +4,19 @@
 //! needs `#[serde(default)]`. The map stores fields by position, and does not compile until it has a place for a new one.
 
 use crate::{Allowance, DiskBus, DiskLimits, InterfaceModel, PortSettings, Rate, USER_NETWORK};
+use alloc::{format, string::String};
 use serde::{Deserialize, Serialize};
 
-/// Everything that an operator sets on a VM's disk.
+/// Everything about a VM's disk that its copies keep, apart from its place and its data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskSettings {
     pub bus: DiskBus,
     pub read_only: bool,
     #[serde(default)]
     pub limits: DiskLimits,
+    /// The number in [`Self::serial`]. Zero lets a new disk take the ID of its volume.
+    #[serde(default)]
+    pub serial_number: u64,
 }
 
 impl DiskSettings {
@@ -22,7 +26,13 @@ impl DiskSettings {
             bus: DiskBus::VirtioScsi,
             read_only: true,
             limits: DiskLimits { iops: 700, bandwidth: 9 << 20 },
+            serial_number: 4711,
         }
+    }
+
+    /// Returns the serial number that the guest sees.
+    pub fn serial(&self) -> String {
+        format!("vol{}", self.serial_number)
     }
 }
 

@@ -21,12 +21,23 @@ pub struct ShownDiskSettings {
     /// Limit on the bytes per second; null if there is none.
     #[serde(default)]
     pub bandwidth_limit: Option<u64>,
+    /// The serial number that the guest sees; null in a template that gives each VM another one.
+    #[serde(default)]
+    pub serial: Option<String>,
 }
 
 impl From<DiskSettings> for ShownDiskSettings {
-    fn from(DiskSettings { bus, read_only, limits: DiskLimits { iops, bandwidth } }: DiskSettings) -> Self {
+    fn from(settings: DiskSettings) -> Self {
+        let DiskSettings { bus, read_only, limits: DiskLimits { iops, bandwidth }, serial_number } = settings;
         let unless_zero = |limit: u64| (limit > 0).then_some(limit);
-        Self { bus, read_only, iops_limit: unless_zero(iops), bandwidth_limit: unless_zero(bandwidth) }
+        let serial = (serial_number > 0).then(|| settings.serial());
+        Self {
+            bus,
+            read_only,
+            iops_limit: unless_zero(iops),
+            bandwidth_limit: unless_zero(bandwidth),
+            serial,
+        }
     }
 }
 

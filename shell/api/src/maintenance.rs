@@ -13,7 +13,8 @@ pub struct Maintenance {
     pub since_ms: Option<u64>,
     /// The virtual machines that are still on the host.
     pub vms: Vec<VmRelocation>,
-    /// True if I/O to some volumes would wait while the host is stopped. The next two fields name them.
+    /// True if I/O to some volumes would wait while the host is stopped. The next two fields name them. Here and
+    /// below, the other hosts in maintenance count as stopped.
     pub stop_blocks_writes: bool,
     /// Volumes with one copy that have data on this host.
     pub single_copy_volumes: Vec<String>,

@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use holdfast_backup_core::{Error, PART_BYTES, Result};
+use holdfast_backup_core::{Error, PART_BYTES, Result, ranges};
 use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::SnapshotFile;
 
@@ -141,7 +141,12 @@ impl DiskPlan {
     /// Marks the unread parts of a group that have no data as holes. Queries the whole group first, to save queries.
     fn find_holes(&mut self, disk: &NewDisk, group: u64) -> Result<()> {
         let has_data = |offset: u64, length: u64| {
-            let answer = disk.reader.has_data(offset, length.min(disk.size - offset));
+            let length = length.min(disk.size - offset);
+            // Lost blocks are stored as zeros.
+            if ranges::gaps(&disk.missing, offset..offset + length).is_empty() {
+                return Ok(false);
+            }
+            let answer = disk.reader.has_data(offset, length);
             answer.map_err(|cause| Error::disk("examine", &disk.name, offset, &cause))
         };
 

@@ -199,22 +199,22 @@ impl Repository {
             backups.sort_by_key(|backup| !avoided.contains(&backup.id));
             let rejections =
                 |backup: &_| site_by_cluster.values().filter(|site| site.has_rejected(backup)).count();
-            let latest: BTreeMap<_, _> = backups
-                .into_iter()
-                .map(|backup| ((backup.owner.clone(), rejections(&backup)), backup))
-                .collect();
+            let keyed = || backups.iter().map(|backup| ((&backup.owner, rejections(backup)), backup));
+            let latest: BTreeMap<_, _> = keyed().collect();
+            let whole: BTreeMap<_, _> = keyed().filter(|(_, backup)| backup.missing_bytes == 0).collect();
 
             // Add each backup's manifest, and the data size of each disk, which the tag `data` joins with `+`.
             let by_id: BTreeMap<_, _> =
                 all.readable.iter().map(|snapshot| (snapshot.id.to_hex().to_string(), snapshot)).collect();
-            let backups = latest.into_values().map(|backup| {
+            let backups = latest.into_iter().map(|(key, backup)| {
                 let snapshot = by_id[&backup.id];
                 let text = self.text_of(snapshot, &backup.name, layout::MANIFEST, &mut reader);
                 let sizes = layout::tag(snapshot, "data").unwrap_or_default().split('+');
                 LatestBackup {
                     manifest: text.and_then(|text| parse_manifest(text.as_bytes())),
                     data_bytes: sizes.map_while(|bytes| bytes.parse().ok()).collect(),
-                    backup,
+                    last_whole: whole.get(&key).filter(|_| backup.missing_bytes > 0).copied().cloned(),
+                    backup: backup.clone(),
                 }
             });
 

@@ -9,6 +9,7 @@ use holdfast_types::{DiskRole, VolumeId};
 use holdfast_vms::blueprint::{Blueprint, Disk};
 use holdfast_worker::GuestDevices;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A disk that a policy has left out of a backup.
 #[derive(Serialize, Deserialize)]
@@ -95,7 +96,23 @@ impl Description {
             );
             vm.disks.insert(index, gap.attachment.clone());
         }
+
+        // Version 0.2 stored no serial numbers. It derived them from the volume's ID, with which an identity ends.
+        for (disk, original) in vm.disks.iter_mut().zip(&all).filter(|(it, _)| it.settings.serial_number == 0)
+        {
+            let id = original.identity.as_ref().and_then(|it| it.rsplit('.').next()?.parse().ok());
+            disk.settings.serial_number = id.unwrap_or(0);
+        }
         (Some(vm), all)
+    }
+
+    /// Gives the VM's disks the settings that they had later, which `later` has by their identities.
+    pub(crate) fn take_disk_settings(&mut self, later: &BTreeMap<String, Disk>) {
+        let stored = self.identities.iter().zip(self.vm.iter_mut().flat_map(|vm| &mut vm.disks));
+        let excluded = self.gaps.iter_mut().map(|gap| (&gap.identity, &mut gap.attachment));
+        for (identity, disk) in stored.chain(excluded) {
+            later.get(identity).into_iter().for_each(|later| disk.take_settings_of(later));
+        }
     }
 }
 

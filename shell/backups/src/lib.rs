@@ -145,6 +145,9 @@ pub struct Description {
     /// The pool and the number of copies of each disk.
     #[serde(default)]
     pub pools: Vec<(String, u8)>,
+    /// The [`ClusterMap::uncounted_bytes`] of each disk.
+    #[serde(default)]
+    pub uncounted_bytes: Vec<u64>,
     /// The names of the VM's disks that a policy has left out.
     #[serde(default)]
     pub excluded: Vec<String>,
@@ -231,7 +234,7 @@ impl<'a> Repository<'a> {
         let backup = match &operation {
             Operation::Store(source) => source.parent.clone(),
             Operation::Manifest { backup }
-            | Operation::DataRanges { backup }
+            | Operation::DataRanges { backup, .. }
             | Operation::Restore { backup, .. }
             | Operation::Verify { backup, .. } => Some(backup.clone()),
             _ => None,

@@ -5,7 +5,7 @@ use super::networks::{self, MissingNetworks};
 use holdfast_api::backups::RestoreBackup;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::Manifest;
-use holdfast_cluster::{ClusterMap, DEFAULT_POOL, NewDisk, ObjectType, Restored, follow_owner};
+use holdfast_cluster::{ClusterMap, DEFAULT_POOL, Format, NewDisk, ObjectType, Restored, follow_owner};
 use holdfast_director::new_vm::pool_and_copies;
 use holdfast_vms::blueprint::Identity;
 
@@ -65,10 +65,18 @@ pub fn restored(
         ));
     }
 
+    let is_confirmed = map.format >= Format::V0_3;
+    let uncounted =
+        |position: u16| description.uncounted_bytes.get(usize::from(position)).copied().unwrap_or(0);
+
     // The backup of a volume has no blueprint of a VM. It becomes a volume, as does a single chosen disk.
     let Some(mut blueprint) = blueprint.filter(|_| chosen_position.is_none()) else {
-        let disk = sources.into_iter().next().ok_or_else(unknown)?;
-        return Ok(Restored::Volume(NewDisk { name, ..disk }.into(), chosen_position.unwrap_or(0)));
+        let disk = NewDisk { name, ..sources.into_iter().next().ok_or_else(unknown)? }.into();
+        let position = chosen_position.unwrap_or(0);
+        return Ok(match uncounted(position) {
+            bytes if bytes > 0 && is_confirmed => Restored::FormerClone(disk, position, bytes),
+            _ => Restored::Volume(disk, position),
+        });
     };
 
     let replacements =
@@ -90,7 +98,10 @@ pub fn restored(
             follow_owner(&old.name, &description.name, &name).unwrap_or_else(|| old.name.clone());
     }
 
-    let positions = originals.iter().map(|&old| old?.position).collect();
+    let positions: Vec<_> = originals.iter().map(|&old| old?.position).collect();
+    if is_confirmed {
+        new.uncounted_bytes = positions.iter().map(|position| position.map_or(0, uncounted)).collect();
+    }
 
     // Only a VM that keeps its identity also keeps those of its disks.
     let identities = originals.iter().map_while(|&old| old?.identity.clone().filter(|_| !is_copy)).collect();

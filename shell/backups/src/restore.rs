@@ -28,14 +28,11 @@ const LOCAL_PATIENCE: Duration = Duration::from_secs(120);
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
-/// Returns the name of the snapshot from before the first attempt to overwrite the volumes.
-fn former_snapshot(map: &ClusterMap, volumes: &[(VolumeId, u16)]) -> Option<String> {
-    let all = volumes.iter().filter_map(|(volume, _)| map.snapshot(map.rollbacks.get(volume)?.former?));
-    all.min_by_key(|snapshot| snapshot.generation.version()).map(|snapshot| snapshot.name.clone())
-}
-
 /// Fails if the backup lacks blocks of the chosen disks. A restore would turn them into zeros.
-fn check_nothing_missing(manifest: &Manifest, volumes: &[(VolumeId, u16)]) -> Result<(), ApiError> {
+pub(crate) fn check_nothing_missing(
+    manifest: &Manifest,
+    volumes: &[(VolumeId, u16)],
+) -> Result<(), ApiError> {
     let mut disks = volumes.iter().filter_map(|(_, position)| manifest.disks.get(usize::from(*position)));
 
     disks.try_for_each(|disk| disk.check_present(0..disk.size)).map_err(|error| {
@@ -91,8 +88,19 @@ impl Repository<'_> {
 
         // Claim the space for the data, unless an earlier attempt has. The claim is the last step before the first write.
         if map.tasks.get(&task).is_some_and(|task| task.claim.is_none()) {
+            // A restore in place reads the backup twice, so that a damaged one overwrites nothing.
+            let needs_check = state.in_place.is_some() && !state.accept_loss;
+            let checked: Vec<usize> =
+                volumes.iter().filter(|_| needs_check).map(|(_, position)| usize::from(*position)).collect();
+            let list = || Operation::DataRanges { backup: backup.into(), checked: checked.clone() };
             let ranges: Vec<Vec<Range<u64>>> =
-                self.persist(task, |_, _| Ok(Operation::DataRanges { backup: backup.into() })).await?;
+                self.persist(task, |_, _| Ok(list())).await.map_err(|error| match state.in_place {
+                    Some(_) => {
+                        ApiError::new(error.kind, format!("this restore has overwritten nothing: {error}"))
+                    }
+                    None => error,
+                })?;
+
             let mut need = SpaceNeed::default();
             for &(volume, position) in volumes {
                 need.add_ranges(volume, ranges.get(usize::from(position)).into_iter().flatten().cloned());
@@ -117,7 +125,7 @@ impl Repository<'_> {
             space::claim(self.shared, task, need).await?;
         }
 
-        // Write the data. An error names the snapshot with the former content, if there is one.
+        // Write the data. An error names the command that brings the former content back, if there is one.
         let write = |map: &ClusterMap, state| {
             let disk =
                 |&(volume, position): &(VolumeId, u16)| Ok((position.into(), task_export(map, volume)?));
@@ -125,13 +133,13 @@ impl Repository<'_> {
             Ok(Operation::Restore { backup: backup.into(), disks, state: Box::new(state) })
         };
         let (newest_map, _) = self.own_restore(task).await?;
-        let snapshot = former_snapshot(&newest_map, volumes);
+        let former = newest_map.content_before_overwrite(volumes.iter().map(|(volume, _)| *volume));
+        let snapshot = former.and_then(|id| newest_map.snapshot(id)).map(|snapshot| snapshot.name.clone());
+        let undo = former.and_then(|id| newest_map.rollback_command(id));
         drop(newest_map);
         let RestorePoint { lost, lost_bytes, .. } =
-            self.persist(task, write).await.map_err(|error| match &snapshot {
-                Some(name) => {
-                    ApiError::new(error.kind, format!("{error}; snapshot {name} has the former content"))
-                }
+            self.persist(task, write).await.map_err(|error| match &undo {
+                Some(undo) => ApiError::new(error.kind, format!("{error}; `{undo}` undoes this restore")),
                 None => error,
             })?;
 

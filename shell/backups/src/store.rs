@@ -109,14 +109,14 @@ fn interrupted(map: &ClusterMap, subject: Subject, target: &str) -> Option<Vec<S
 }
 
 /// Describes the subject of a backup, whose `disks` come from the snapshots `ids`.
-fn describe(
+pub(crate) fn describe(
     map: &ClusterMap,
     subject: Subject,
     ids: &[SnapshotId],
     disks: &[SourceDisk],
 ) -> Result<Description, ApiError> {
-    let pools = ids.iter().map(|id| map.volumes.get(&id.volume).map(|v| (v.pool.clone(), v.copies)));
-    let pools = pools.collect::<Option<Vec<_>>>().ok_or_else(deleted)?;
+    let volumes: Vec<_> =
+        ids.iter().map(|id| map.volumes.get(&id.volume)).collect::<Option<_>>().ok_or_else(deleted)?;
 
     let vm = match subject {
         Subject::Vm(id) => {
@@ -148,7 +148,8 @@ fn describe(
         networks: vm.iter().flat_map(|vm| super::networks::definitions(map, vm)).collect(),
         vm,
         image,
-        pools,
+        pools: volumes.iter().map(|volume| (volume.pool.clone(), volume.copies)).collect(),
+        uncounted_bytes: volumes.iter().map(|volume| map.uncounted_bytes(volume)).collect(),
         identities,
         ..Description::default()
     };

@@ -197,10 +197,9 @@ fn hardware(template: &images::Template) -> [(&'static str, String); 6] {
         let limits = it.settings.limits_text().map(|limits| format!(", {limits}")).unwrap_or_default();
         format!("{} ({}{limits})", show(it.size), output::api_name(&it.settings.bus))
     });
-    let networks = template
-        .interfaces
-        .iter()
-        .map(|it| format!("{} ({})", it.network, output::api_name(&it.settings.model)));
+    let networks = template.interfaces.iter().map(|it| {
+        format!("{} ({}{})", it.network, output::api_name(&it.settings.model), it.settings.port_text())
+    });
     let login =
         if template.passes_on_login { "the original's cloud-init data" } else { "the users on its disks" };
     [

@@ -91,6 +91,7 @@ pub async fn run(
     tasks.spawn(reports::report(shared.clone(), services.disk_reports.clone()));
 
     tasks.spawn(holdfast_storage::volumes::check::returned::check_returned_disks(shared.clone()));
+    tasks.spawn(holdfast_storage::volumes::losses::report_inherited_losses(shared.clone()));
     tasks.spawn(holdfast_storage::disks::follow_generations(shared.clone(), services.disks.clone()));
     tasks.spawn(holdfast_storage::disks::encryption::report(shared.clone(), services.disks.clone()));
     tasks.spawn(holdfast_storage::disks::smart::report(shared.clone()));

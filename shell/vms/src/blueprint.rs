@@ -93,6 +93,13 @@ impl Disk {
         let outlives_vm = vm.spec.disks.iter().any(|disk| disk.volume == volume && disk.outlives_vm);
         Self { role, slot, settings: vm.disk_settings_at(volume, &attachment), outlives_vm }
     }
+
+    /// Takes the settings of a later description of this disk, except those under which its data was written.
+    pub fn take_settings_of(&mut self, later: &Disk) {
+        let DiskSettings { bus, read_only, .. } = self.settings;
+        self.settings = DiskSettings { bus, read_only, ..later.settings };
+        self.outlives_vm = later.outlives_vm;
+    }
 }
 
 /// A network interface.
@@ -139,6 +146,7 @@ impl Blueprint {
             imported_from,
             has_narrow_reach,
             // Methods below read these.
+            first_serial_numbers: _,
             hardware: _,
             upgrades_hardware: _,
             pending_config: _,
@@ -419,8 +427,9 @@ mod tests {
 
         let stored = serde_json::to_string(&Blueprint { disks, ..Blueprint::without_disks(&vm) }).unwrap();
         let read: Blueprint = serde_json::from_str(&stored).unwrap();
+        let map = ClusterMap { format: holdfast_cluster::Format::KNOWN, ..ClusterMap::default() };
         for identity in [Identity::Original, Identity::New] {
-            let (new, _) = read.new_vm(&ClusterMap::default(), "a", &[NewDisk::default()], identity).unwrap();
+            let (new, _) = read.new_vm(&map, "a", &[NewDisk::default()], identity).unwrap();
             assert_eq!(new.settings_of(&new.disks[0], 0), settings);
             assert_eq!(new.spec.interfaces[0].settings(), InterfaceSettings::unusual());
         }

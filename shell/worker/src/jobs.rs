@@ -108,7 +108,9 @@ pub enum Operation {
     /// Returns a backup's `Manifest`.
     Manifest { backup: String },
     /// Returns the byte ranges of each disk that a restore may write: `Vec<Vec<Range<u64>>>`.
-    DataRanges { backup: String },
+    ///
+    /// It reads all data of the disks at the positions `checked`, and fails if some of that is damaged.
+    DataRanges { backup: String, checked: Vec<usize> },
     /// Stores a backup, and returns `(Backup, Statistics)`.
     Store(Box<Source>),
     /// Writes each disk, given by its position, to an export: `RestorePoint`.

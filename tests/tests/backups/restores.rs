@@ -27,9 +27,10 @@ fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
     shell(
         "rm repo/index/*; echo wrong | dd of=$(ls -S repo/data/*/* | head -1) bs=1 seek=500000 conv=notrunc",
     );
-    assert!(cluster.refused(1, &["backup", "restore", VOLUME, "--in-place"]).contains("--accept-loss"));
-    until("the volume is held", LIMIT, || cluster.run(1, "--json alarm ls").contains("rollback-unfinished"));
-    let snapshots = cluster.run(1, "volume snapshot ls demo");
+    let said = cluster.refused(1, &["backup", "restore", VOLUME, "--in-place"]);
+    assert!(said.contains("overwritten nothing") && said.contains("--accept-loss"), "{said}");
+    cluster.assert_content(1, VOLUME, &[(0..8, 1), (8..2000, 2)]);
+    cluster.fill(VOLUME, 0..1, 2);
     cluster.refused(1, &["backup", "verify", "--all"]);
     assert!(
         cluster.refused(1, &["backup", "restore", VOLUME, "--in-place"]).contains("choose another backup")
@@ -37,10 +38,16 @@ fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
 
     let id = stored["backup"]["id"].as_str().expect("an ID");
     let request = json!({ "name": VOLUME, "disk": VOLUME, "in_place": true, "accept_loss": true });
-    let task = cluster
-        .post(1, &format!("/v1/backup-targets/default/backups/{id}/restore"), &request)
-        .expect("a task");
+    let path = format!("/v1/backup-targets/default/backups/{id}/restore");
 
+    // A restore that fails after its first write names the command that undoes it.
+    let cancelled = cluster.post(1, &path, &request).expect("a task");
+    cluster.stop_worker(1, || cluster.run(1, "volume snapshot ls demo").contains("before-restore-"));
+    cluster.run(1, &format!("task cancel {}", cancelled["id"]));
+    cluster.wait_alarm(1, "rollback-unfinished", "holdfast volume rollback demo before-restore-");
+    let snapshots = cluster.run(1, "volume snapshot ls demo");
+
+    let task = cluster.post(1, &path, &request).expect("a task");
     cluster.stop_worker(1, || true);
     assert!(cluster.refused(1, &["backup", "rm", id, "--yes"]).contains("is restoring this backup"));
     cluster.cut_power(1);

@@ -242,8 +242,12 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
 
     assert_eq!(cluster.json(1, &["volume", "losses", VOLUME])["lost"], lost_from(lost + 3));
     assert!(cluster.run(1, "volume show demo").contains("some blocks are lost"));
-    cluster.run(1, "volume check demo");
-    assert!(cluster.json(1, &["status"]).to_string().contains("blocks-unreadable"));
+    cluster.wait_alarm(1, "blocks-unreadable", "volume child has");
+    for (volume, problem) in [(VOLUME, "lost on all copies"), ("child", "inherited from an origin")] {
+        let said = cluster.refused(1, &["volume", "check", volume]);
+        assert!(said.contains(problem) && said.contains(&((lost + 3) * BLOCK as u64).to_string()), "{said}");
+    }
+    cluster.wait_alarm(1, "blocks-unreadable", "volume demo has");
     assert!(cluster.refused(1, &["volume", "flatten", "child"]).contains("inherits lost blocks"));
     assert!(cluster.allocated(1) < 32);
 
@@ -270,6 +274,11 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     until("nothing is lost", LIMIT, || cluster.json(1, &["volume", "losses", VOLUME])["lost"] == json!([]));
     assert!(!cluster.run(1, "volume show demo").contains("holdfast volume losses"));
     cluster.run(1, "volume check demo");
+
+    // The clone still lacks the blocks, until it follows its own alarm's advice.
+    cluster.wait_alarm(1, "blocks-unreadable", "volume child has");
+    cluster.open(1, "child").trim(lost * BLOCK as u64, 8 << 20).expect("a discard");
+    cluster.run(1, "volume check child");
     until("the alarm ends", LIMIT, || {
         !cluster.json(1, &["status"]).to_string().contains("blocks-unreadable")
     });

@@ -247,18 +247,22 @@ fn create(
     work: impl FnOnce(Vec<(VolumeId, u16)>) -> TaskWork,
     now: UnixSeconds,
 ) -> Result<TaskId, CommandError> {
+    let restored = match new {
+        Restored::FormerClone(.., uncounted_bytes) => Some(uncounted_bytes),
+        _ => (map.format >= crate::Format::V0_3).then_some(0),
+    };
     let (new, positions, hardware, identities) = match new {
         Restored::Vm(new, positions, hardware, identities) => {
             (NewVm { task: Some(task), ..NewVm::clone(&new) }, positions, hardware, identities)
         }
-        Restored::Volume(disk, position) => {
-            let volume = vms::create_volume(map, &disk, None, None, now)?;
+        Restored::Volume(disk, position) | Restored::FormerClone(disk, position, _) => {
+            let volume = vms::add_volume(map, crate::volumes::NewVolume { restored, ..disk.volume(now) })?;
             vms::reserve_for_task(map, volume);
             return tasks::begin(map, &task, work(vec![(volume, position)]), now);
         }
         Restored::Image(new) => {
             images::check_new(map, &new.name)?;
-            let volumes = images::make(map, &NewImage { task, ..NewImage::clone(&new) })?;
+            let volumes = images::make(map, &NewImage { task, ..NewImage::clone(&new) }, restored)?;
             return Ok(give_last_task(map, work(volumes.into_iter().zip(0..).collect())));
         }
     };

@@ -191,6 +191,8 @@ pub enum Restored {
     Vm(Growing<NewVm>, Vec<Option<u16>>, Option<String>, Vec<String>),
     /// An image or a template, whose volumes get the backup's disks in their order. Since format 56.
     Image(Growing<NewImage>),
+    /// A `Volume`, with the [`ClusterMap::uncounted_bytes`] of its original. Since format 56.
+    FormerClone(Growing<NewDisk>, u16, u64),
 }
 
 impl Restored {
@@ -199,7 +201,7 @@ impl Restored {
         match self {
             Self::Volume(..) => Format::FIRST,
             Self::Vm(vm, ..) => vm.format(),
-            Self::Image(_) => Format::V0_3,
+            Self::Image(_) | Self::FormerClone(..) => Format::V0_3,
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Command handlers for images.
 
 use crate::apply::{Changed, Outcome, check_limit, check_name};
+use crate::volumes::NewVolume;
 use crate::{
-    ClusterMap, CommandError, Image, ImageKind, MAX_IMAGES, NewImage, ObjectType, SingleResult, Subject,
-    TaskId, TaskWork, Template, Vm, snapshots, tasks, vms, volumes,
+    ClusterMap, CommandError, Image, ImageKind, MAX_IMAGES, NewDisk, NewImage, ObjectType, SingleResult,
+    Subject, TaskId, TaskWork, Template, Vm, snapshots, tasks, vms, volumes,
 };
 use alloc::string::{String, ToString};
 use alloc::{format, vec::Vec};
@@ -13,11 +14,11 @@ pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
     check_new(map, &new.name)?;
     tasks::check_task_limit(map)?;
     if new.template.is_none() {
-        make(map, new)?;
+        make(map, new, None)?;
     } else {
         // A further volume may fail after the first has been created.
         let before = map.clone();
-        make(map, new).and_then(|_| hand_over_sources(map, new)).inspect_err(|_| *map = before)?;
+        make(map, new, None).and_then(|_| hand_over_sources(map, new)).inspect_err(|_| *map = before)?;
     }
     Ok((SingleResult::Task(TaskId(map.last_task)), Changed::Yes))
 }
@@ -31,12 +32,17 @@ pub(crate) fn check_new(map: &ClusterMap, name: &str) -> Result<(), CommandError
     check_limit("images", map.images.len(), MAX_IMAGES)
 }
 
-/// Adds an unfinished image, and begins its task. Returns its volumes, which only that task may write.
-pub(crate) fn make(map: &mut ClusterMap, new: &NewImage) -> Result<Vec<VolumeId>, CommandError> {
-    let volume = vms::create_derived_volume(map, &new.disk.name, &new.disk, None, None, new.created)?;
+/// Adds an unfinished image, and begins its task. Returns its volumes, which only that task may write. They get
+/// `restored` as their [`NewVolume::restored`].
+pub(crate) fn make(
+    map: &mut ClusterMap,
+    new: &NewImage,
+    restored: Option<u64>,
+) -> Result<Vec<VolumeId>, CommandError> {
+    let volume = make_volume(map, new, &new.disk, restored)?;
     let task = tasks::begin(map, &new.task, TaskWork::CreateImage, new.created)?;
     vms::reserve_for_task(map, volume);
-    let template = new.template.clone().map(|it| make_parts(map, new, it, volume)).transpose()?;
+    let template = new.template.clone().map(|it| make_parts(map, new, it, volume, restored)).transpose()?;
 
     let NewImage { name, source, format, checksum, created, kind, .. } = new.clone();
     let image = Image {
@@ -55,16 +61,27 @@ pub(crate) fn make(map: &mut ClusterMap, new: &NewImage) -> Result<Vec<VolumeId>
     Ok(volumes)
 }
 
+fn make_volume(
+    map: &mut ClusterMap,
+    new: &NewImage,
+    disk: &NewDisk,
+    restored: Option<u64>,
+) -> Result<VolumeId, CommandError> {
+    let name = map.free_volume_name(&new.disk.name, &disk.name);
+    vms::add_volume(map, NewVolume { name, restored, ..disk.volume(new.created) })
+}
+
 /// Creates the further volumes of a template.
 fn make_parts(
     map: &mut ClusterMap,
     new: &NewImage,
     mut template: Growing<Template>,
     first: VolumeId,
+    restored: Option<u64>,
 ) -> Result<Growing<Template>, CommandError> {
     let mut volumes = Vec::from([first]);
     for disk in &new.further_disks {
-        let volume = vms::create_derived_volume(map, &new.disk.name, disk, None, None, new.created)?;
+        let volume = make_volume(map, new, disk, restored)?;
         vms::reserve_for_task(map, volume);
         volumes.push(volume);
     }

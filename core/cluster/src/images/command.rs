@@ -2,7 +2,7 @@
 
 use crate::apply::Outcome;
 use crate::format::{Format, Handling};
-use crate::{ClusterMap, ImageKind, NewImage, images};
+use crate::{ClusterMap, ImageKind, NewImage, Template, images};
 use alloc::string::String;
 use holdfast_types::Growing;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,11 @@ pub enum ImageCommand {
 
 impl ImageCommand {
     pub(crate) fn handling(&self) -> Handling {
+        let has_serial = |it: &Growing<Template>| it.parts.iter().any(|part| part.serial_number != 0);
         match self {
+            Self::Create(new) if new.template.as_ref().is_some_and(has_serial) => {
+                Handling::once(Format::V0_3)
+            }
             Self::Create(new) if new.template.is_some() || !new.further_disks.is_empty() => {
                 Handling::once(Format::V0_2)
             }

@@ -72,6 +72,8 @@ pub struct TemplatePart {
     /// The snapshot that the creation task copies. It is deleted when the task ends. A restore has none.
     pub source: SnapshotId,
     pub limits: holdfast_settings::DiskLimits,
+    /// The serial number of the original's disk. With zero, each VM gets another one. Since format 56.
+    pub serial_number: u64,
 }
 
 impl Template {

@@ -129,6 +129,25 @@ impl ClusterMap {
         }
     }
 
+    /// Returns the snapshot that was taken before the first unfinished rollback or restore of `volumes`.
+    pub fn content_before_overwrite(&self, volumes: impl Iterator<Item = VolumeId>) -> Option<SnapshotId> {
+        let all = volumes.filter_map(|volume| self.rollbacks.get(&volume)?.former);
+        let dated = all.filter_map(|id| Some((self.snapshot(id)?.generation.version(), id)));
+        dated.min().map(|(_, id)| id)
+    }
+
+    /// Returns the command line that returns to a snapshot. For a part of a VM's snapshot, it rolls the whole VM back.
+    pub fn rollback_command(&self, id: SnapshotId) -> Option<String> {
+        let snapshot = self.snapshot(id)?;
+        let vm = snapshot.attachment.and_then(|attachment| self.vms.get(&attachment.vm));
+        Some(match vm {
+            Some(vm) => format!("holdfast vm rollback {} {}", vm.name, snapshot.name),
+            None => {
+                format!("holdfast volume rollback {} {}", self.volumes.get(&id.volume)?.name, snapshot.name)
+            }
+        })
+    }
+
     /// Returns each clone with its origin, including flattened clones whose older snapshots still read it.
     pub fn clones(&self) -> impl Iterator<Item = (VolumeId, SnapshotId)> {
         self.lineages.iter().filter_map(|(volume, lineage)| Some((*volume, lineage.origin?)))

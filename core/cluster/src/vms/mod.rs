@@ -7,6 +7,7 @@ pub(crate) mod imports;
 pub(crate) mod locality;
 pub(crate) mod memory;
 pub(crate) mod record;
+mod serials;
 pub(crate) mod start_order;
 pub(crate) mod unplanned_boot;
 

@@ -112,6 +112,8 @@ pub struct Vm {
     /// True if the guest reaches only the private ranges of [`crate::UserNetwork`] from the built-in network, and only DNS
     /// at the name servers. A VM from before format 56 has the wide reach until an admin ends it.
     pub has_narrow_reach: bool,
+    /// The serial numbers that disks have kept from their originals. A disk gets its number again after it was detached.
+    pub first_serial_numbers: alloc::collections::BTreeMap<VolumeId, u64>,
 }
 
 /// The first start of a VM that may have run its guest.
@@ -352,6 +354,8 @@ pub struct VmDisk {
     pub outlives_vm: bool,
     /// Since format 55.
     pub limits: DiskLimits,
+    /// The number in the serial number, or zero for the ID of the volume. Since format 56.
+    pub serial_number: u64,
 }
 
 /// The initial content of a VM's disk.
@@ -591,6 +595,11 @@ pub struct NewVm {
     pub keeps_wide_reach: bool,
     /// The slots of a restored VM's disks that have [`VmDisk::outlives_vm`]. Since format 56.
     pub outliving_slots: alloc::collections::BTreeSet<u8>,
+    /// The serial numbers that disks keep from their originals, by their slots. Since format 56.
+    pub serial_numbers: alloc::collections::BTreeMap<u8, u64>,
+    /// For each of `disks` in a restore, the [`crate::ClusterMap::uncounted_bytes`] of its original. These volumes are
+    /// created even beyond the pool's overcommit limit. Since format 56.
+    pub uncounted_bytes: Vec<u64>,
 }
 
 impl crate::ClusterMap {
@@ -604,7 +613,10 @@ impl crate::ClusterMap {
 impl NewVm {
     /// Returns the first format that can create this VM.
     pub(crate) fn format(&self) -> crate::Format {
-        if self.keeps_wide_reach || !self.outliving_slots.is_empty() {
+        let has_serials =
+            !self.serial_numbers.is_empty() || self.spec.disks.iter().any(|disk| disk.serial_number != 0);
+        let is_restored = !self.outliving_slots.is_empty() || !self.uncounted_bytes.is_empty();
+        if self.keeps_wide_reach || has_serials || is_restored {
             return crate::Format::V0_3;
         }
 

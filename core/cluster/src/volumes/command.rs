@@ -51,7 +51,16 @@ impl VolumeCommand {
         match self {
             Self::Create { name, size, copies, pool, created } => volumes::create(
                 map,
-                volumes::NewVolume { name, size, copies, pool, created, origin: None, near: None },
+                volumes::NewVolume {
+                    name,
+                    size,
+                    copies,
+                    pool,
+                    created,
+                    origin: None,
+                    near: None,
+                    restored: None,
+                },
             ),
             Self::Resize { volume, size } => volumes::resize(map, volume, size),
             Self::ReportSizes(sizes) => space::report_sizes(map, sizes),

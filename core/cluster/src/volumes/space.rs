@@ -8,7 +8,9 @@ use crate::{ClusterMap, Disk, DiskState, FULL_FRACTION, SingleCommand, TaskId, V
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, sync::Arc, vec::Vec};
 use core::{fmt, ops::Range};
-use holdfast_types::{DiskId, EXTENT_BYTES, HostId, SEGMENT_BYTES, SegmentId, SegmentInfo, Size, VolumeId};
+use holdfast_types::{
+    DiskId, EXTENT_BYTES, HostId, SEGMENT_BYTES, SegmentId, SegmentInfo, Size, SnapshotId, VolumeId,
+};
 use serde::{Deserialize, Serialize};
 
 const EXTENT: u64 = EXTENT_BYTES as u64;
@@ -27,6 +29,8 @@ pub struct VolumeSpace {
     pub(crate) extents: BTreeMap<u32, u32>,
     /// The copies that began empty and have not been in sync yet, as segment index and disk.
     pub(crate) new_copies: BTreeSet<(u32, DiskId)>,
+    /// The bytes that the original of a restored volume had inherited. Since format 56.
+    pub(crate) uncounted_bytes: u64,
 }
 
 /// The space that a task will add to each copy of some segments.
@@ -43,6 +47,16 @@ impl SpaceNeed {
         let index = segment.index as usize;
         list.resize(list.len().max(index + 1), 0);
         list[index] = list[index].saturating_add(extents(bytes));
+    }
+
+    /// Adds `bytes` of data whose place in the volume is unknown, in equal shares for all of it.
+    pub fn add_evenly(&mut self, volume: &Volume, bytes: u64) {
+        let total = u128::from(extents(bytes.min(volume.size)));
+        let extents_before = |offset: u64| (total * u128::from(offset)).div_ceil(volume.size.into()) as u64;
+        for (index, start) in (0..).zip((0..volume.size).step_by(SEGMENT_BYTES as usize)) {
+            let share = extents_before(volume.size.min(start + SEGMENT_BYTES)) - extents_before(start);
+            self.add(SegmentId { volume: volume.id, index }, share * EXTENT);
+        }
     }
 
     /// Adds each extent that the byte ranges of a volume touch, once. The ranges must ascend.
@@ -188,6 +202,21 @@ impl<'a> Room<'a> {
 }
 
 impl ClusterMap {
+    /// Returns the part of a volume's size that does not count towards [`crate::OVERCOMMIT`]: the bytes that its origin can
+    /// supply, or that the original of a restored volume had inherited.
+    pub fn uncounted_bytes(&self, volume: &Volume) -> u64 {
+        let origin = self.origin_at(SnapshotId::live(volume.id)).and_then(|origin| self.snapshot(origin));
+        origin.map_or(volume.space.uncounted_bytes, |origin| origin.size)
+    }
+
+    /// Takes `need` from the free space of the disks, as their reports do after a task has written it. Only a prediction
+    /// may call this, on its copy of the map.
+    pub fn assume_written(&mut self, need: &SpaceNeed) {
+        for (id, bytes) in self.by_disk(need.segments()) {
+            self.disks.entry(id).and_modify(|disk| disk.free = disk.free.saturating_sub(bytes));
+        }
+    }
+
     /// Returns the size of one copy as last reported, versions included.
     pub fn copy_bytes(&self, segment: SegmentId) -> u64 {
         u64::from(self.copy_extents(segment)) * EXTENT

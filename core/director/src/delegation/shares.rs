@@ -9,7 +9,7 @@ use holdfast_cluster::{
     ClusterMap, DesiredState, JOURNAL_WARNING_PERCENT, MAX_SNAPSHOTS, MAX_TASKS, MAX_VOLUME_COUNT,
     OVERCOMMIT, Rights, Role, Subject, Task, UnixSeconds, Vm,
 };
-use holdfast_types::{DiskId, SnapshotId, SnapshotKind, SnapshotNumber, VmId, VolumeId};
+use holdfast_types::{DiskId, SnapshotKind, SnapshotNumber, VmId, VolumeId};
 
 /// Ratio of a pool's provisioned size to its raw size up to which delegates may add space.
 pub const DELEGATED_OVERCOMMIT: u64 = 5;
@@ -65,8 +65,7 @@ fn exceeded_space(before: &ClusterMap, after: &ClusterMap) -> Option<Resource> {
 fn provisioned(map: &ClusterMap) -> BTreeMap<&str, u128> {
     let mut sums = BTreeMap::new();
     for volume in map.volumes.values().filter(|volume| !volume.is_hidden()) {
-        let inherited = map.origin_at(SnapshotId::live(volume.id)).and_then(|origin| map.size_of(origin));
-        let own = volume.size.saturating_sub(inherited.unwrap_or(0));
+        let own = volume.size.saturating_sub(map.uncounted_bytes(volume));
         *sums.entry(volume.pool.as_str()).or_default() += u128::from(own) * u128::from(volume.copies);
     }
     sums

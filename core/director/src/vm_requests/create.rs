@@ -298,13 +298,17 @@ fn first_boot(request: &Creation, template: Option<&Template>) -> Option<FirstBo
 }
 
 /// Returns the size of a disk that starts as an image, and the image's volume. Fails if the image is missing,
-/// unfinished or larger than the requested size.
+/// unfinished, incomplete or larger than the requested size.
 pub fn size_by_image(map: &ClusterMap, name: &str, size: Option<u64>) -> Result<(u64, VolumeId), Refusal> {
     let image = map.images.get(name).ok_or_else(|| Refusal::NoSuchImage { name: name.into() })?;
     if image.creation_task.is_some() {
         return Err(CommandError::ImageUnfinished { name: name.into() }.into());
     }
     check_hard_disk(name, image.kind).map_err(Refusal::WrongImage)?;
+    // Nobody can write the lost blocks of an image again.
+    if image.volumes().any(|volume| !map.segments_with_losses(SnapshotId::live(volume)).is_empty()) {
+        return Err(Refusal::ImageWithLostBlocks { name: name.into() });
+    }
 
     let needs = map.volumes.get(&image.volume).ok_or(Refusal::VolumeMissing)?.size;
     match size.unwrap_or(needs) {

@@ -53,6 +53,9 @@ pub enum Refusal {
     NoSuchImage {
         name: String,
     },
+    ImageWithLostBlocks {
+        name: String,
+    },
     /// The image cannot serve as a hard disk.
     WrongImage(CommandError),
     SmallerThanImage {

@@ -4,7 +4,7 @@ use super::Refusal;
 use crate::new_vm::{pool_and_copies, volume_name};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_cluster::{
-    ClusterMap, CommandError, Interface, InterfaceSettings, NewDisk, NewImage, NewTask, Template,
+    ClusterMap, CommandError, Format, Interface, InterfaceSettings, NewDisk, NewImage, NewTask, Template,
     TemplatePart, UnixSeconds, Vm, VmSettings, image_stem,
 };
 use holdfast_types::{Attachment, DiskRole, Growing, SnapshotId};
@@ -68,7 +68,11 @@ pub fn make_template(
         disks.push(Growing::from(NewDisk { name, size, pool, copies, ..NewDisk::default() }));
 
         let part = TemplatePart { role, slot, source, ..TemplatePart::default() };
-        template.parts.push(part.with_settings(vm.disk_settings_at(source.volume, &attachment)).into());
+        let mut part = part.with_settings(vm.disk_settings_at(source.volume, &attachment));
+        if map.format < Format::V0_3 {
+            part.serial_number = 0;
+        }
+        template.parts.push(part.into());
     }
 
     let source = format!("virtual machine {}", vm.name);

@@ -241,7 +241,9 @@ async fn restore(
     let now = unix_seconds();
     let to = match &new {
         Restored::Vm(vm, ..) => Object::Vm(vm.name.clone()),
-        Restored::Volume(volume, _) => Object::Volume(volume.name.clone()),
+        Restored::Volume(volume, _) | Restored::FormerClone(volume, ..) => {
+            Object::Volume(volume.name.clone())
+        }
         Restored::Image(image) => Object::Image(image.name.clone()),
     };
     let command = BackupCommand::Restore { target: target.clone(), backup, new, accept_loss, task, now };

@@ -12,7 +12,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::site::StoredSite;
 use holdfast_cluster::{ClusterMap, DesiredState, Format, Subject, Volume};
 use holdfast_host::view::schedules::api_schedule;
-use holdfast_vms::blueprint::Blueprint;
+use holdfast_vms::blueprint::{Blueprint, Disk};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,8 @@ pub(super) struct Site {
     /// The policies for this target.
     pub policies: Vec<BackupPolicy>,
     pub objects: Vec<Object>,
+    #[serde(default)]
+    pub spreads_over_domains: bool,
 }
 
 /// A VM, a volume or an image.
@@ -41,6 +43,9 @@ pub(super) struct Object {
     pub ran: bool,
     /// The identities of a VM's disks, by their names.
     pub disks: BTreeMap<String, String>,
+    /// The settings of a VM's disks, by their identities.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub disk_settings: BTreeMap<String, Disk>,
     /// The settings and the interfaces of a VM.
     pub machine: Option<Blueprint>,
     /// The name of the VM that has this volume as a disk.
@@ -69,6 +74,7 @@ impl Site {
             name,
             backup_targets,
             backup_policies,
+            spreads_over_domains,
             // `objects` describes these.
             vms: _,
             volumes: _,
@@ -137,8 +143,6 @@ impl Site {
             last_vm: _,
             last_task: _,
             assigned_ids: _,
-            // A new site has hosts and racks of its own.
-            spreads_over_domains: _,
         } = map;
 
         let policies = backup_policies.iter().filter(|(_, policy)| policy.target == target);
@@ -151,6 +155,7 @@ impl Site {
             settings: Settings::of(map, target),
             policies: policies.map(|(name, policy)| api_policy(map, name, policy)).collect(),
             objects: objects(map),
+            spreads_over_domains: *spreads_over_domains,
         }
     }
 }
@@ -181,7 +186,9 @@ fn objects(map: &ClusterMap) -> Vec<Object> {
 
     let machines = vms.values().filter(|vm| !vm.is_temporary).map(|vm| {
         let disk = |id| Some((map.export_name(id)?, map.disk_identity(Some(vm), id)));
+        let settings = |(id, place)| (map.disk_identity(Some(vm), id), Disk::of(vm, id, place));
         Object {
+            disk_settings: vm.attachments().map(settings).collect(),
             priority: Some(vm.settings_at_start().priority),
             machine: Some(Blueprint::without_disks(vm)),
             ran: vm.wanted == DesiredState::Running,

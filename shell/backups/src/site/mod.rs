@@ -1,6 +1,6 @@
 //! Keeps a description of the cluster in each backup target, and restores a whole site from one (docs/design/backups.md#restoring-a-site).
 //!
-//! `description`, `settings`, `parts`, `plan` and `adoption` decide without I/O. The other modules do the I/O.
+//! `description`, `settings`, `parts`, `plan`, `trial` and `adoption` decide without I/O. The other modules do the I/O.
 
 pub mod adoption;
 mod clients;
@@ -14,6 +14,7 @@ mod run;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod trial;
 
 use super::Repository;
 use description::Site;

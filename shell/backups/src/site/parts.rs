@@ -6,11 +6,12 @@ use crate::store::map_version;
 use crate::{Description, networks, subject_type_of};
 use holdfast_api::backups::RestoreBackup;
 use holdfast_api::site_restore::RestoreSite;
-use holdfast_api::snapshots::SubjectType;
+use holdfast_api::snapshots::{Schedule, SubjectType};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::Backup;
 use holdfast_backup_core::site::{LatestBackup, cluster_of};
-use holdfast_cluster::{ClusterMap, Restored, Subject};
+use holdfast_cluster::{ClusterMap, Command, Restored, SnapshotCommand, Subject};
+use holdfast_host::view::schedules::cluster_schedule;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +21,8 @@ pub(super) struct Part {
     pub latest: Option<LatestBackup>,
     /// The object in this cluster, if it has one.
     pub here: Option<Subject>,
+    /// The snapshot schedules of a VM's single disks, by the disks' identities.
+    pub disk_schedules: BTreeMap<String, Schedule>,
     /// The parsed description in the manifest of `latest`.
     description: Option<Description>,
 }
@@ -28,7 +31,7 @@ impl Part {
     pub fn new(object: Object, latest: Option<LatestBackup>) -> Self {
         let manifest = latest.as_ref().and_then(|latest| latest.manifest.as_ref().ok());
         let description = manifest.and_then(|manifest| serde_json::from_str(&manifest.description).ok());
-        Self { object, latest, here: None, description }
+        Self { object, latest, here: None, disk_schedules: BTreeMap::new(), description }
     }
 
     pub fn backup(&self) -> Option<&Backup> {
@@ -44,6 +47,26 @@ impl Part {
             it.data_bytes.iter().copied().reduce(u64::saturating_add).unwrap_or(it.backup.size)
         };
         self.latest.as_ref().map_or(0, bytes)
+    }
+
+    /// Returns the commands that give `subject`, which was restored from this part, its schedules and its clients.
+    pub fn protections(&self, map: &ClusterMap, subject: Subject) -> Result<Vec<Command>, ApiError> {
+        let mut schedules = Vec::from_iter(self.object.snapshot_schedule.iter().map(|it| (subject, it)));
+        if let Subject::Vm(id) = subject
+            && let Some(vm) = map.vms.get(&id)
+        {
+            for (identity, schedule) in &self.disk_schedules {
+                schedules.extend(map.identified_disk(vm, identity).map(|id| (Subject::Volume(id), schedule)));
+            }
+        }
+
+        let mut commands = Vec::new();
+        for (subject, schedule) in schedules {
+            let schedule = Some(cluster_schedule(schedule.clone())?);
+            commands.push(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule }));
+        }
+        commands.extend(super::clients::restore(map, subject, &self.object)?);
+        Ok(commands)
     }
 
     fn cdroms(&self) -> &[String] {
@@ -84,6 +107,7 @@ impl Part {
     fn take_last_settings(&mut self) -> Option<()> {
         let description = self.description.as_mut()?;
         description.vm.as_mut()?.take_settings_of(self.object.machine.as_ref()?);
+        description.take_disk_settings(&self.object.disk_settings);
         description.networks.clear();
         self.latest.as_mut()?.manifest.as_mut().ok()?.description =
             serde_json::to_string(&description).ok()?;
@@ -132,9 +156,23 @@ pub(super) fn pair(chosen: &Chosen, mut backups: Vec<LatestBackup>) -> (Vec<Part
         list.push(Part::new(object, Some(latest)));
     }
 
+    pass_schedules_to_vms(&mut alive);
     drop_covered_disks(&mut alive);
     put_in_order(&mut alive);
     (alive, deleted)
+}
+
+/// Gives each VM the snapshot schedules of its single disks, because these return with it.
+fn pass_schedules_to_vms(parts: &mut [Part]) {
+    let disks = parts.iter().map(|part| &part.object).filter(|object| object.disk_of.is_some());
+    let schedules: BTreeMap<String, Schedule> =
+        disks.filter_map(|disk| Some((disk.name.clone(), disk.snapshot_schedule.clone()?))).collect();
+
+    for Part { object, disk_schedules, .. } in parts {
+        for (name, identity) in &object.disks {
+            disk_schedules.extend(schedules.get(name).map(|schedule| (identity.clone(), schedule.clone())));
+        }
+    }
 }
 
 /// Keeps a VM's disk as a part of its own only if its own backup has newer data than that of the VM.

@@ -7,16 +7,16 @@ use super::description::{Chosen, Object};
 use super::devices::Devices;
 use super::parts::{Part, pair};
 use super::some_names;
+use super::trial::{Failure, end_task};
 use holdfast_api::ApiError;
 use holdfast_api::site_restore::{PoolSpace, RestoreSite, SiteObject, SitePlan, SiteStep};
 use holdfast_api::size::show;
 use holdfast_api::snapshots::SubjectType;
 use holdfast_backup_core::site::{Inventory, cluster_of};
-use holdfast_cluster::{
-    BackupCommand, ClusterMap, Command, DesiredState, Heir, Image, NewDisk, Restored, Subject, TaskId, apply,
-    needed_mib, usable_mib,
-};
+use holdfast_cluster::{ClusterMap, Command, Heir, Image, NewDisk, Restored, Subject, TaskId, apply};
 use holdfast_host::rejection::rejected;
+use holdfast_host::unix_seconds;
+use holdfast_types::VmId;
 use std::collections::{BTreeMap, BTreeSet};
 
 const DELETED_HERE: &str = "These were restored and then deleted here, and return only with `afresh`";
@@ -49,16 +49,6 @@ pub(super) fn filling_task(map: &ClusterMap, subject: Subject) -> Option<TaskId>
 pub(super) fn is_half_written(map: &ClusterMap, subject: Subject) -> bool {
     let volumes = map.volumes_of(subject);
     volumes.iter().filter_map(|volume| map.rollbacks.get(volume)).any(|rollback| rollback.task.is_none())
-}
-
-/// Returns `map` as it would be after a restore has begun.
-pub(super) fn after_restore(map: &ClusterMap, target: &str, new: Restored) -> Result<ClusterMap, ApiError> {
-    let mut after = map.clone();
-    let (backup, task, now) = Default::default();
-    let command =
-        BackupCommand::Restore { target: target.into(), backup, new, accept_loss: false, task, now };
-    apply(&mut after, Command::Backup(command)).map_err(rejected)?;
-    Ok(after)
 }
 
 fn heir_of<'a>(map: &'a ClusterMap, part: &Part) -> Option<&'a Heir> {
@@ -107,8 +97,8 @@ impl Plan {
             }
         }
 
-        let (plan, totals) = Default::default();
-        let mut planner = Planner { map: map.clone(), target, request, devices, plan, totals };
+        let (plan, totals, new_rules) = Default::default();
+        let mut planner = Planner { map: map.clone(), target, request, devices, new_rules, plan, totals };
         planner.check_source(&chosen, &inventory.unreadable);
         for part in parts.iter_mut().filter(|part| part.object.subject_type == SubjectType::Image) {
             if part.here.is_none()
@@ -144,17 +134,19 @@ impl Plan {
         for part in deleted {
             planner.add(part, SiteStep::Deleted);
         }
-        Ok(planner.finish())
+        Ok(planner.finish(map, &chosen))
     }
 }
 
 /// A plan that is being made.
 pub(super) struct Planner<'a> {
-    /// The map with the planned settings.
+    /// The map in which the steps that are planned so far have happened.
     pub map: ClusterMap,
-    target: &'a str,
+    pub target: &'a str,
     pub request: &'a RestoreSite,
     pub devices: &'a Devices,
+    /// The rules that the plan creates, each with the warning for the case that it is left out.
+    pub new_rules: BTreeMap<String, String>,
     plan: Plan,
     totals: Totals,
 }
@@ -165,9 +157,12 @@ struct Totals {
     /// The names of the objects to which each obstacle or warning applies.
     obstacles: BTreeMap<String, Vec<String>>,
     warnings: BTreeMap<String, Vec<String>>,
-    /// The bytes of one copy and of all copies, by pool.
-    bytes: BTreeMap<String, (u64, u64)>,
-    memory_mib: u64,
+    /// The bytes of all copies, by pool.
+    bytes: BTreeMap<String, u64>,
+    /// The names of the objects whose data would not fit.
+    too_large: Vec<String>,
+    /// The VMs that ran at the site, and may start here.
+    ran: Vec<VmId>,
     /// The names of the objects with [`SiteStep::Differs`].
     differing: Vec<String>,
 }
@@ -204,6 +199,19 @@ impl Planner<'_> {
         }
         self.set(what, Ok(command));
         true
+    }
+
+    /// Takes one of [`Self::new_rules`] out of the plan.
+    pub fn leave_out_rule(&mut self, name: &str) {
+        self.map.rules.remove(name);
+        let what = format!("rule {name}");
+        if let Some(at) = self.plan.shown.settings.iter().position(|setting| *setting == what) {
+            self.plan.shown.settings.remove(at);
+            self.plan.settings.remove(at);
+        }
+
+        let warning = self.new_rules.remove(name);
+        self.plan.shown.warnings.extend(warning);
     }
 
     pub fn warn_of(&mut self, name: &str, warning: impl Into<String>) {
@@ -261,6 +269,7 @@ impl Planner<'_> {
         // If the object was restored earlier, this is the time of the backup that it came from.
         let restored_from = heir_of(&self.map, &part).map(|heir| heir.content.0);
 
+        let mut subject = part.here;
         match step {
             SiteStep::NoBackup => self.warn_of(&name, "This target has no backup of"),
             SiteStep::DeletedHere => self.warn_of(&name, DELETED_HERE),
@@ -268,12 +277,24 @@ impl Planner<'_> {
             SiteStep::Exists if part.here.is_some_and(|subject| is_half_written(&self.map, subject)) => {
                 self.totals.obstacles.entry(HALF_WRITTEN.into()).or_default().push(name.clone());
             }
-            SiteStep::Restore => {
-                if let Err(error) = self.try_restore(&part) {
+            SiteStep::Restore => match self.try_restore(&part) {
+                Ok(vm) => subject = vm.map(Subject::Vm),
+                Err(Failure::NoSpace) => self.totals.too_large.push(name.clone()),
+                Err(Failure::LacksBlocks(obstacle)) => self.refuse(obstacle),
+                Err(Failure::Refused(error)) => {
                     self.totals.obstacles.entry(error.to_string()).or_default().push(name.clone());
                 }
+            },
+            SiteStep::Restoring => {
+                let task = part.here.and_then(|subject| filling_task(&self.map, subject));
+                task.into_iter().for_each(|task| end_task(&mut self.map, task, false));
             }
             _ => {}
+        }
+
+        let may_start = ran && step != SiteStep::Excepted && !self.plan.held.contains(&name);
+        if let Some(Subject::Vm(vm)) = subject.filter(|_| may_start) {
+            self.totals.ran.push(vm);
         }
 
         // A VM whose disk returns as a separate volume is held back from starting.
@@ -304,26 +325,23 @@ impl Planner<'_> {
         }
     }
 
-    /// Counts what an object needs, and fails if the cluster would refuse its restore.
-    fn try_restore(&mut self, part: &Part) -> Result<(), ApiError> {
+    /// Counts what an object needs, and plays its restore. Returns the VM, if the object is one.
+    fn try_restore(&mut self, part: &Part) -> Result<Option<VmId>, Failure> {
         let (_, new) = part.restored(&self.map, self.request)?;
         let Some((latest, old)) = part.latest.as_ref().zip(part.description()) else {
-            return Ok(());
+            return Ok(None);
         };
 
-        // Pair each new disk with its position in the backup, if the backup has its content. For a VM, also count its
-        // memory.
+        // Pair each new disk with its position in the backup, if the backup has its content.
         let disks: Vec<(&NewDisk, Option<u16>)> = match &new {
-            Restored::Volume(disk, position) => vec![(disk, Some(*position))],
+            Restored::Volume(disk, position) | Restored::FormerClone(disk, position, _) => {
+                vec![(disk, Some(*position))]
+            }
             Restored::Image(image) => {
                 let all = [&image.disk].into_iter().chain(&image.further_disks);
                 all.map(|disk| &**disk).zip((0..).map(Some)).collect()
             }
             Restored::Vm(vm, positions, ..) => {
-                if part.object.ran {
-                    self.totals.memory_mib +=
-                        needed_mib(u32::try_from(vm.spec.settings.memory >> 20).unwrap_or(u32::MAX));
-                }
                 for image in old.vm.iter().flat_map(|old| old.cdroms_missing_from(&vm.spec)) {
                     self.warn_of(
                         &part.object.name,
@@ -344,12 +362,11 @@ impl Planner<'_> {
             self.warn_of(name, format!("These disks {what}"));
         }
 
-        // Add the data to the pool's totals for one copy and for all copies.
+        // Add the data to the pool's total.
         for (disk, position) in &disks {
             let Some(position) = position.map(usize::from) else { continue };
             let data = latest.data_bytes.get(position).map_or(disk.size, |bytes| disk.size.min(*bytes));
-            let (one_copy, all_copies) = self.totals.bytes.entry(disk.pool.clone()).or_default();
-            *one_copy = one_copy.saturating_add(data);
+            let all_copies = self.totals.bytes.entry(disk.pool.clone()).or_default();
             *all_copies = all_copies.saturating_add(data * u64::from(disk.copies));
 
             let had_more_copies = old.pools.get(position).is_some_and(|(_, copies)| *copies > disk.copies);
@@ -359,22 +376,17 @@ impl Planner<'_> {
         }
 
         // `finish` reports a pool without disks once. The trial below would report it again for each of its volumes.
-        if disks.iter().any(|(disk, at)| at.is_some() && self.map.room_by_host(&disk.pool).is_empty()) {
-            return Ok(());
+        let lacks_disks = |pool: &str| self.map.disks.values().all(|disk| disk.pool != pool);
+        if disks.iter().any(|(disk, at)| at.is_some() && lacks_disks(&disk.pool)) {
+            return Ok(None);
         }
-
-        // Try the restore on a copy of the map. The stand-in of an image must make way for it.
-        if let Restored::Image(image) = &new {
-            let mut map = self.map.clone();
-            map.images.remove(&image.name);
-            return after_restore(&map, self.target, new).map(drop);
-        }
-        after_restore(&self.map, self.target, new).map(drop)
+        self.play_restore(part, new)
     }
 
-    /// Turns the totals of all objects into obstacles and warnings, and returns the plan.
-    fn finish(mut self) -> Plan {
-        let Totals { obstacles, warnings, bytes, memory_mib, differing } = std::mem::take(&mut self.totals);
+    /// Turns the totals of all objects into obstacles and warnings, and returns the plan. `before` is the real map.
+    fn finish(mut self, before: &ClusterMap, chosen: &Chosen) -> Plan {
+        let Totals { obstacles, warnings, bytes, too_large, ran, differing } =
+            std::mem::take(&mut self.totals);
 
         if !differing.is_empty() {
             self.refuse(format!(
@@ -383,27 +395,21 @@ impl Planner<'_> {
             ));
         }
 
-        for (pool, (one_copy, needed_bytes)) in bytes {
-            let room = self.map.room_by_host(&pool);
-            // A host holds at most one copy of anything, and a failure domain only its limit.
-            let by_host = room.iter().map(|(host, free)| (*host, one_copy.min(*free)));
-            let copies = needed_bytes.div_ceil(one_copy.max(1)).max(1) as usize;
-            let usable = self.map.spread(&pool).usable(copies, by_host);
-            if room.is_empty() {
+        for (pool, needed_bytes) in bytes {
+            if before.disks.values().all(|disk| disk.pool != pool) {
                 self.refuse(format!(
                     "Pool {pool} needs {}, and has no disks. Create it and add disks, or choose another with `pool`.",
                     show(needed_bytes)
                 ));
-            } else if usable < needed_bytes {
-                self.refuse(format!(
-                    "Pool {pool} needs up to {} for all copies, but its hosts can take only {}. Add disks, or leave \
-                     something out with `except`.",
-                    show(needed_bytes),
-                    show(usable)
-                ));
             }
-
-            self.plan.shown.space.push(PoolSpace { pool, needed_bytes, free_bytes: room.values().sum() });
+            let free_bytes = before.room_by_host(&pool).values().sum();
+            self.plan.shown.space.push(PoolSpace { pool, needed_bytes, free_bytes });
+        }
+        if !too_large.is_empty() {
+            self.refuse(format!(
+                "The disks have no space left for the data of {}. Add disks, or leave something out with `except`.",
+                some_names(&too_large)
+            ));
         }
 
         for (error, names) in &obstacles {
@@ -413,43 +419,18 @@ impl Planner<'_> {
             self.warn(format!("{warning}: {}.", some_names(names)));
         }
 
-        if !self.map.spreads_over_domains && self.map.members().any(|host| host.failure_domain.is_some()) {
-            self.warn(
-                "This cluster does not spread over its failure domains. Name the domain of each host and run \
+        let has_domains = before.members().any(|host| host.failure_domain.is_some());
+        if !before.spreads_over_domains && (has_domains || chosen.site.spreads_over_domains) {
+            let unlike = if chosen.site.spreads_over_domains { ", unlike the site" } else { "" };
+            self.warn(format!(
+                "This cluster does not spread over its failure domains{unlike}. Name the domain of each host and run \
                  `holdfast domain spread on` before the restore, or copies have to move afterwards."
-                    .into(),
-            );
+            ));
         }
 
-        let hosts_mib = Vec::from_iter(self.map.all_capabilities().map(|(_, host)| usable_mib(host)));
-        let present = self.map.real_vms().filter(|vm| vm.wanted == DesiredState::Running);
-        let present_mib = present.map(|vm| needed_mib(vm.settings_at_start().memory_mib())).sum();
-        self.plan.shown.warnings.extend(memory_warning(&hosts_mib, present_mib, memory_mib));
+        // The hosts have yet to report the new networks. The plan has compared those with the hosts' devices.
+        self.map.networks.retain(|name, _| before.networks.contains_key(name));
+        self.play_starts(&ran, unix_seconds());
         self.plan
-    }
-}
-
-/// Returns a warning if restored VMs find no room beside the present ones, or take the room for a failover.
-///
-/// Only sums are compared, so VMs may still fit badly. The alarms report that after the restore.
-pub(super) fn memory_warning(hosts_mib: &[u64], present_mib: u64, restored_mib: u64) -> Option<String> {
-    if restored_mib == 0 {
-        return None;
-    }
-
-    let free_mib = hosts_mib.iter().sum::<u64>().saturating_sub(present_mib);
-    // A single host has no reserve to keep.
-    let reserve_mib = hosts_mib.iter().copied().max().filter(|_| hosts_mib.len() > 1).unwrap_or(0);
-
-    let [needed, free] = [restored_mib, free_mib].map(|mib| show(mib << 20));
-    if restored_mib > free_mib {
-        Some(format!("The VMs that ran need {needed} of memory, but the hosts have {free} free for guests."))
-    } else if restored_mib + reserve_mib > free_mib {
-        Some(format!(
-            "The VMs that ran need {needed} of the {free} of memory that is free for guests. The cluster could then not \
-             restart all VMs after a host failure."
-        ))
-    } else {
-        None
     }
 }

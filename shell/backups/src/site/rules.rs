@@ -90,22 +90,18 @@ impl StoredRule {
         };
         let hosts = BTreeSet::from_iter(self.hosts.iter().filter_map(|host| Some(map.host_named(host)?.id)));
 
-        // `demand` words the rule for the warning below. VMs that must be kept apart need a host each.
-        let (kind, demand, fits) = match self.kind {
+        // `demand` words the rule for the warning below.
+        let (kind, demand) = match self.kind {
             api::RuleKind::Apart if self.by_domain => {
-                (RuleKind::Apart, "in different failure domains".into(), self.vms.len() <= known.len())
+                (RuleKind::Apart, "in different failure domains".into())
             }
             api::RuleKind::OnlyOn if !self.domains.is_empty() => {
                 let names = some_names(&Vec::from_iter(self.domains.iter().cloned()));
-                (RuleKind::OnlyOn(BTreeSet::new()), format!("in {names}"), true)
+                (RuleKind::OnlyOn(BTreeSet::new()), format!("in {names}"))
             }
-            api::RuleKind::Apart => {
-                (RuleKind::Apart, "apart".into(), self.vms.len() <= map.working_hosts().count())
-            }
-            api::RuleKind::Together => (RuleKind::Together, "together".into(), true),
-            api::RuleKind::OnlyOn => {
-                (RuleKind::OnlyOn(hosts), format!("on {}", some_names(&self.hosts)), true)
-            }
+            api::RuleKind::Apart => (RuleKind::Apart, "apart".into()),
+            api::RuleKind::Together => (RuleKind::Together, "together".into()),
+            api::RuleKind::OnlyOn => (RuleKind::OnlyOn(hosts), format!("on {}", some_names(&self.hosts))),
         };
 
         // A rule identifies its VMs by their history IDs, which the description has in hexadecimal.
@@ -126,23 +122,28 @@ impl StoredRule {
             return;
         }
 
-        // Try the command on a copy of the map first.
-        let command = Command::Placement(PlacementCommand::AddRule { name: name.clone(), rule: rule.into() });
-        if fits && command.is_allowed_in(map.format) && apply(&mut map.clone(), command.clone()).is_ok() {
-            if planner.set_once(format!("rule {name}"), command) && !missing.is_empty() {
-                planner.warn(format!(
-                    "Rule {name} loses the {places} that this cluster lacks: {}. `holdfast rule set` adds others.",
-                    some_names(&missing)
-                ));
-            }
-            return;
-        }
-
         let tagged = self.tags.iter().map(|tag| format!("the VMs with the tag {tag}"));
-        planner.warn(format!(
+        let left_out = format!(
             "Rule {name} kept {} {demand}. It is not possible in this cluster, so its VMs start without it. \
              `holdfast rule add` adds another.",
             some_names(&Vec::from_iter(self.vms.keys().cloned().chain(tagged)))
-        ));
+        );
+
+        // Try the command on a copy of the map first.
+        let command = Command::Placement(PlacementCommand::AddRule { name: name.clone(), rule: rule.into() });
+        if !command.is_allowed_in(map.format) || apply(&mut map.clone(), command.clone()).is_err() {
+            return planner.warn(left_out);
+        }
+        if !planner.set_once(format!("rule {name}"), command) {
+            return;
+        }
+
+        planner.new_rules.insert(name.clone(), left_out);
+        if !missing.is_empty() {
+            planner.warn(format!(
+                "Rule {name} loses the {places} that this cluster lacks: {}. `holdfast rule set` adds others.",
+                some_names(&missing)
+            ));
+        }
     }
 }

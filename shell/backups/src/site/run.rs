@@ -5,7 +5,8 @@
 use super::adoption::Successors;
 use super::description::Object;
 use super::parts::Part;
-use super::plan::{HALF_WRITTEN, after_restore, filling_task, is_half_written};
+use super::plan::{HALF_WRITTEN, filling_task, is_half_written};
+use super::trial::begin_restore;
 use crate::targets::open_elsewhere;
 use crate::{Repository, losses};
 use holdfast_api::backups::RestoreReport;
@@ -15,13 +16,12 @@ use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     BackupCommand, ClusterMap, Command, CommandResult, DesiredState, HostState, NewTask, SiteCommand,
-    SnapshotCommand, StartGraph, Subject, TaskCommand, TaskId, UnixSeconds, VmCommand,
+    StartGraph, Subject, TaskCommand, TaskId, UnixSeconds, VmCommand,
 };
 use holdfast_host::rejection::TypedResult;
 use holdfast_host::tasks::local_task;
 use holdfast_host::tasks::worker::deleted;
 use holdfast_host::unix_seconds;
-use holdfast_host::view::schedules::cluster_schedule;
 use holdfast_types::{HostId, VmId};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -256,7 +256,9 @@ impl Run<'_> {
         let content = UnixSeconds(backup.created);
         let backup = backup.id.clone();
         if !self.request.force {
-            losses::check_restore(shared, map, &after_restore(map, target, new.clone())?, target).await?;
+            let mut after = map.clone();
+            begin_restore(&mut after, target, new.clone())?;
+            losses::check_restore(shared, map, &after, target).await?;
         }
 
         let task = NewTask {
@@ -315,8 +317,9 @@ impl Run<'_> {
         }
     }
 
-    /// Makes sure that the object is whole. Gives it its schedule of snapshots, and queues its start if that is wanted.
-    async fn put_into_service(&mut self, Part { object, here, .. }: &Part) -> Result<(), ApiError> {
+    /// Makes sure that the object is whole. Gives it its schedules and clients, and queues its start if that is wanted.
+    async fn put_into_service(&mut self, part: &Part) -> Result<(), ApiError> {
+        let Part { object, here, .. } = part;
         let map = self.repository.shared.map();
         let new = object.owners.first().and_then(|it| map.heirs.get(it)).filter(|heir| heir.task > self.task);
         let known = here.or(new.map(|heir| heir.subject).filter(|it| map.has_data_to_back_up(*it)));
@@ -328,12 +331,8 @@ impl Run<'_> {
             return Err(ApiError::new(ErrorKind::Refused, HALF_WRITTEN));
         }
 
-        if let Some(schedule) = object.snapshot_schedule.clone().filter(|_| new.is_some()) {
-            let schedule = Some(cluster_schedule(schedule)?);
-            self.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule })).await?;
-        }
         if new.is_some() {
-            for command in super::clients::restore(&map, subject, object)? {
+            for command in part.protections(&map, subject)? {
                 self.propose(command).await?;
             }
         }

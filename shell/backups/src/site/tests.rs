@@ -1,9 +1,13 @@
 //! Tests which description and which backups the restore of a site takes. `tests/tests/backups/site.rs` has the rest.
 
+mod copies;
+mod sites;
+mod trials;
+
 use super::description::Object;
 use super::devices::Devices;
 use super::parts::Part;
-use super::plan::{Plan, memory_warning, step_for};
+use super::plan::{Plan, step_for};
 use super::with_earlier_choices;
 use holdfast_api::ApiError;
 use holdfast_api::site_restore::{RestoreSite, SitePlan, SiteStep};
@@ -51,7 +55,8 @@ fn backup(name: &str, owner: &str, version: u64) -> LatestBackup {
         size: 0,
         disks: Vec::new(),
     };
-    LatestBackup { backup, manifest: Err(Error::damaged("it has no manifest")), data_bytes: Vec::new() }
+    let manifest = Err(Error::damaged("it has no manifest"));
+    LatestBackup { backup, manifest, data_bytes: Vec::new(), last_whole: None }
 }
 
 fn plan(clusters: &[&str], backups: Vec<LatestBackup>) -> Result<SitePlan, ApiError> {
@@ -178,24 +183,6 @@ fn the_plan_names_the_hosts_that_lack_an_uplink() {
     let plan = plan_on(Inventory { sites: vec![site("second")], ..Inventory::default() }, "eth7").unwrap();
     assert!(plan.warnings.iter().any(|it| it.ends_with("lack eth7: beta.")), "{:?}", plan.warnings);
     assert!(!plan.obstacles.concat().contains("no host has"));
-}
-
-/// A case has the MiB of each host, of the present VMs and of the restored ones, and the end of the warning.
-#[test]
-fn the_plan_warns_of_vms_that_find_no_memory_or_take_the_reserve() {
-    let cases: [(&[u64], _, _, _); _] = [
-        (&[100, 100, 100], 0, 200, None),
-        (&[100, 100, 100], 0, 201, Some("after a host failure.")),
-        (&[100, 100, 100], 150, 51, Some("after a host failure.")),
-        (&[100, 100, 100], 150, 151, Some("have 150 MiB free for guests.")),
-        (&[100, 100, 100], 400, 0, None),
-        (&[100], 0, 100, None),
-    ];
-    for (hosts, present, restored, expected) in cases {
-        let warning = memory_warning(hosts, present, restored);
-        assert_eq!(warning.is_some(), expected.is_some(), "{present} {restored}: {warning:?}");
-        assert!(warning.unwrap_or_default().ends_with(expected.unwrap_or_default()), "{present} {restored}");
-    }
 }
 
 #[test]

@@ -461,7 +461,7 @@ async fn disks_on_all_buses_get_their_limits_before_the_guest_runs_and_change_th
     let limits = DiskLimits { iops: 500, bandwidth: 20 << 20 };
     let disk = |(slot, bus)| LaunchDisk {
         slot,
-        settings: DiskSettings { bus, limits, read_only: false },
+        settings: DiskSettings { bus, limits, ..DiskSettings::default() },
         serial: format!("disk-{slot}"),
         ..storage.disk()
     };

@@ -10,12 +10,12 @@
 use holdfast_cluster::{
     Command, CopyCommand, Disk, DiskCommand, DiskState, FAILING_EXTENTS, MAX_BATCH, SingleCommand,
 };
+use holdfast_engine::EngineEvent;
 use holdfast_engine::route::disks::DiskPhase;
-use holdfast_engine::{EngineEvent, Input, SnapshotQuery};
 use holdfast_host::{Shared, unix_seconds};
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::{StoreEvent, Usage};
-use holdfast_types::{DiskId, EXTENT_BYTES, ExtentIndex, SegmentId, SnapshotAnswer, SnapshotId};
+use holdfast_types::{DiskId, EXTENT_BYTES, ExtentIndex, SegmentId, SnapshotId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -180,19 +180,10 @@ pub async fn report_unreadable(shared: &Shared, segment: SegmentId, unreadable: 
     }
 }
 
-/// Returns true if a salvage has given the segment up, unless all its blocks are known to be written again.
+/// Returns true if the segment has or inherits lost blocks, or if no copy can tell.
 async fn has_lost_blocks(shared: &Shared, segment: SegmentId) -> bool {
     let live = SnapshotId::live(segment.volume);
-    if shared.map().lost_blocks(live, segment.index).is_none() {
-        return false;
-    }
-
-    let (number, answer) = shared.replies.snapshot_queries.expect();
-    shared.data.input(Input::QuerySnapshots { number, segment, query: SnapshotQuery::Lost(live.number) });
-    match answer.await {
-        Ok(Some(SnapshotAnswer::Blocks { runs, .. })) => runs.iter().any(|(_, is_lost)| *is_lost),
-        _ => true,
-    }
+    crate::volumes::losses::lost_ranges(shared, live, segment.index).await.is_none_or(|lost| !lost.is_empty())
 }
 
 /// Proposes a disk update without retrying. If the proposal fails, the next poll of the disks proposes their

@@ -49,6 +49,14 @@ pub fn explain(map: &ClusterMap, refusal: Refusal) -> ApiError {
             .hint("omit the UUID to generate a new one")
             .field("uuid"),
         Refusal::NoSuchImage { name } => ApiError::not_found(ObjectType::Image, &name),
+        Refusal::ImageWithLostBlocks { name } => ApiError::new(
+            ErrorKind::Refused,
+            format!("image {name} has lost blocks, which the VM could not read"),
+        )
+        .hint(format!(
+            "delete it with `holdfast image rm {name}`; then restore it from a backup, or add it again"
+        ))
+        .field("image"),
         Refusal::WrongImage(error) => rejected(error).field("image"),
         Refusal::SmallerThanImage { image, size, needs } => too_small(&format!("image {image}"), size, needs)
             .hint("specify a larger `disk_size`, or omit it")

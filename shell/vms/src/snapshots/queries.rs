@@ -8,6 +8,7 @@ use holdfast_cluster::ClusterMap;
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_host::Shared;
 use holdfast_host::tasks::worker::deleted;
+use holdfast_storage::volumes::losses::lost_ranges;
 use holdfast_types::{
     BLOCK_BYTES, EXTENT_BYTES, SEGMENT_BYTES, SegmentId, SnapshotAnswer, SnapshotId, SnapshotUsage, VolumeId,
 };
@@ -59,13 +60,16 @@ pub(super) async fn blocks(
 ) -> Result<Vec<(u32, bool)>, ApiError> {
     match ask_segment(shared, segment, query).await {
         Ok(Some(SnapshotAnswer::Blocks { runs, .. })) => Ok(runs),
-        _ if !shared.map().volumes.contains_key(&segment.volume) => Err(deleted()),
-        _ => {
-            let what =
-                format!("no copy of segment {} of the volume, or of its origin, answers", segment.index);
-            Err(ApiError::new(ErrorKind::Unavailable, what))
-        }
+        _ => Err(unanswered(shared, segment)),
     }
+}
+
+fn unanswered(shared: &Shared, segment: SegmentId) -> ApiError {
+    if !shared.map().volumes.contains_key(&segment.volume) {
+        return deleted();
+    }
+    let what = format!("no copy of segment {} of the volume, or of its origin, answers", segment.index);
+    ApiError::new(ErrorKind::Unavailable, what)
 }
 
 /// Returns the ascending byte ranges that a state cannot read, because their segment was lost.
@@ -86,18 +90,8 @@ pub async fn lost_in_segment(
     state: SnapshotId,
     index: u32,
 ) -> Result<Vec<Range<u64>>, ApiError> {
-    shared.data.input(Input::Map(shared.map()));
-    let runs =
-        blocks(shared, SegmentId { volume: state.volume, index }, SnapshotQuery::Lost(state.number)).await?;
-
-    let mut found = Vec::new();
-    let mut start = u64::from(index) * SEGMENT_BYTES;
-    for (count, is_lost) in runs {
-        let end = start + u64::from(count) * BLOCK_BYTES as u64;
-        found.extend(is_lost.then_some(start..end));
-        start = end;
-    }
-    Ok(found)
+    let segment = SegmentId { volume: state.volume, index };
+    lost_ranges(shared, state, index).await.ok_or_else(|| unanswered(shared, segment))
 }
 
 /// Returns ascending byte ranges of a snapshot that read as zeros, so that a worker need not search them over NBD.

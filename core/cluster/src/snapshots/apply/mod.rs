@@ -354,7 +354,10 @@ fn clone(map: &mut ClusterMap, new: &NewClone) -> Outcome {
     let copies = map.copies_of_clone(origin.volume, copies)?;
     let pool = map.volumes[&origin.volume].pool.clone();
 
-    volumes::create(map, NewVolume { name, size, copies, pool, created, origin: Some(origin), near: None })
+    volumes::create(
+        map,
+        NewVolume { name, size, copies, pool, created, origin: Some(origin), near: None, restored: None },
+    )
 }
 
 /// Checks that a snapshot can get another clone, and returns its size.

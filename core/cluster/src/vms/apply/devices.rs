@@ -202,6 +202,7 @@ pub(crate) fn add_disk(map: &mut ClusterMap, id: VmId, disk: &AddedDisk) -> Outc
     change_vm(map, id, |vm| {
         let disk = VmDisk { volume, slot, bus, outlives_vm, ..VmDisk::default() };
         vm.spec.make_mut().disks.push(disk.into());
+        vm.choose_serial_number(volume);
     });
     Ok((SingleResult::Volume(volume), Changed::Yes))
 }
@@ -211,6 +212,7 @@ pub(crate) fn prepare_seed(map: &mut ClusterMap, id: VmId, new: &crate::NewSeed)
     let vm = find_reconfigurable(map, id)?.clone();
     let bus = new.disk.bus;
     let mut disks = vm.spec.disks.clone();
+    let is_added = vm.seed().is_none();
 
     let volume = if let Some(volume) = vm.seed().map(|seed| seed.volume) {
         if map.volumes.get(&volume).is_some_and(|it| it.size < new.disk.size) {
@@ -242,6 +244,9 @@ pub(crate) fn prepare_seed(map: &mut ClusterMap, id: VmId, new: &crate::NewSeed)
         // Only the first interface gets the address.
         let mut address = new.static_address.clone();
         spec.interfaces.iter_mut().for_each(|interface| interface.make_mut().static_address = address.take());
+        if is_added {
+            vm.choose_serial_number(volume);
+        }
     });
     Ok((SingleResult::Volume(volume), Changed::Yes))
 }

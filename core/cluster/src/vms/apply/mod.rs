@@ -76,12 +76,19 @@ fn make(map: &mut ClusterMap, new: &NewVm, old: Option<&Vm>) -> Outcome {
     let suggested = new.hosts.get(map.last_vm as usize % new.hosts.len().max(1)).copied();
     let first_host = old.map_or(suggested, |old| old.first_host);
     let mut uefi_source = None;
-    for disk in &new.disks {
+    for (position, disk) in new.disks.iter().enumerate() {
         let NewDisk { role, slot, content, .. } = NewDisk::clone(disk);
         let origin = if let Some(DiskContent::Clone(origin)) = content { Some(origin) } else { None };
         let volume = match new.import_run.as_ref().zip(slot).and_then(|(run, slot)| run.kept.get(&slot)) {
             Some(kept) => *kept,
-            None => create_derived_volume(map, &new.name, disk, origin, first_host, new.created)?,
+            None => {
+                let name = map.free_volume_name(&new.name, &disk.name);
+                let restored = new.uncounted_bytes.get(position).copied();
+                add_volume(
+                    map,
+                    NewVolume { name, origin, near: first_host, restored, ..disk.volume(new.created) },
+                )?
+            }
         };
         if role == DiskRole::Uefi {
             *uefi_variables = Some(volume);
@@ -142,6 +149,7 @@ fn make(map: &mut ClusterMap, new: &NewVm, old: Option<&Vm>) -> Outcome {
     if let Some(run) = &new.import_run {
         imports::begin_run(&mut vm, run, old);
     }
+    vm.settle_serial_numbers();
     order::admit(map, &mut vm);
     vm.renew_generation_id(map.version + 1);
     map.vms.insert(id, vm.into());
@@ -197,10 +205,22 @@ pub(crate) fn create_volume(
     near: Option<HostId>,
     created: UnixSeconds,
 ) -> Result<VolumeId, CommandError> {
-    let NewDisk { name, size, copies, pool, .. } = disk.clone();
-    match volumes::create(map, NewVolume { name, size, copies, pool, created, origin, near })? {
+    add_volume(map, NewVolume { origin, near, ..disk.volume(created) })
+}
+
+impl NewDisk {
+    /// Returns the request for an empty volume without a preferred host.
+    pub(crate) fn volume(&self, created: UnixSeconds) -> NewVolume {
+        let NewDisk { name, size, copies, pool, .. } = self.clone();
+        NewVolume { name, size, copies, pool, created, origin: None, near: None, restored: None }
+    }
+}
+
+pub(crate) fn add_volume(map: &mut ClusterMap, new: NewVolume) -> Result<VolumeId, CommandError> {
+    let name = new.name.clone();
+    match volumes::create(map, new)? {
         (SingleResult::Volume(volume), _) => Ok(volume),
-        _ => Err(CommandError::NoSuchName { what: ObjectType::Volume, name: disk.name.clone() }),
+        _ => Err(CommandError::NoSuchName { what: ObjectType::Volume, name }),
     }
 }
 

@@ -3,7 +3,7 @@
 //! New copies are placed at once, as learners that the owners resync. Surplus copies leave like the old copy of a move
 //! ([`crate::segments::evacuate`]).
 
-use super::{check_capacity, check_copies, check_rooms, inherited_bytes, space};
+use super::{check_capacity, check_copies, check_rooms, space};
 use crate::apply::{Changed, Outcome};
 use crate::disks::headroom::Headroom;
 use crate::segments::evacuate::is_available;
@@ -165,7 +165,7 @@ fn add_members(
     }
 
     // A deleted volume does not count towards the pool's capacity.
-    let sizes = (volume.size, inherited_bytes(map, volume.id));
+    let sizes = (volume.size, map.uncounted_bytes(volume));
     if volume.is_hidden() {
         Ok(())
     } else {

@@ -8,7 +8,7 @@ use crate::apply::{Changed, Outcome, check_name};
 use crate::volumes::space::Room;
 use crate::{
     ClusterMap, CommandError, MAX_COPIES, MAX_VOLUME_BYTES, OVERCOMMIT, ObjectType, SingleResult, Subject,
-    UnixSeconds, Volume, pools::candidates::candidates, snapshots,
+    UnixSeconds, Volume, VolumeSpace, pools::candidates::candidates, snapshots,
 };
 use alloc::{collections::BTreeMap, format, string::String, sync::Arc, vec::Vec};
 use holdfast_placement::mix;
@@ -29,6 +29,8 @@ pub(crate) struct NewVolume {
     pub(crate) origin: Option<SnapshotId>,
     /// The host of the volume's VM, which should get a copy of each segment.
     pub(crate) near: Option<HostId>,
+    /// For a volume that a restore fills, the [`ClusterMap::uncounted_bytes`] of its original.
+    pub(crate) restored: Option<u64>,
 }
 
 /// Creates a volume and places its segments. A clone must be at least as large as its origin.
@@ -50,7 +52,12 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
     if new.size < inherited {
         return Err(CommandError::CannotShrink { name: new.name, current: inherited, asked: new.size });
     }
-    check_capacity(map, &new.pool, new.copies, (new.size, inherited), None)?;
+    match new.restored {
+        None => check_capacity(map, &new.pool, new.copies, (new.size, inherited), None)?,
+        // Nobody can choose the size of a restore. Its task fails if the data does not fit.
+        Some(_) if new.size <= MAX_VOLUME_BYTES => {}
+        Some(_) => return Err(bad_size(new.size)),
+    }
 
     // Place and add all segments, from index 0 on.
     let plan = plan_segments(map, &new.pool, new.copies, 0, new.size, new.near)?;
@@ -59,7 +66,8 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
     let unique_id = unique_id(map.cluster, id);
     add_segments(map, id, new.copies, 0, plan);
 
-    let NewVolume { name, size, copies, pool, created, origin, .. } = new;
+    let NewVolume { name, size, copies, pool, created, origin, restored, .. } = new;
+    let space = VolumeSpace { uncounted_bytes: restored.unwrap_or(0).min(size), ..VolumeSpace::default() };
     if origin.is_some() {
         map.lineages.insert(id, Lineage { origin, ..Lineage::default() }.into());
     }
@@ -74,7 +82,7 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
             unique_id,
             created,
             former_name: None,
-            space: Default::default(),
+            space: space.into(),
             departures: Default::default(),
             clients: Vec::new(),
             has_inherited_clients: false,
@@ -98,7 +106,7 @@ pub(crate) fn resize(map: &mut ClusterMap, volume: VolumeId, size: u64) -> Outco
 
     let have = segment_count(v.size);
     let copies = v.copies;
-    check_capacity(map, &v.pool, copies, (size, inherited_bytes(map, volume)), Some(volume))?;
+    check_capacity(map, &v.pool, copies, (size, map.uncounted_bytes(v)), Some(volume))?;
     let near = map.vm_with_disk(volume).and_then(|vm| vm.data_host());
     let plan = plan_segments(map, &v.pool, copies, have, size, near)?;
     add_segments(map, volume, copies, have, plan);
@@ -178,12 +186,6 @@ pub(crate) fn drop_if_unneeded(map: &mut ClusterMap, volume: VolumeId) {
     snapshots::delete_if_nameless(map, origin);
 }
 
-/// Returns the bytes of a clone that its origin can supply.
-fn inherited_bytes(map: &ClusterMap, volume: VolumeId) -> u64 {
-    let origin = map.origin_at(SnapshotId::live(volume)).and_then(|origin| map.snapshot(origin));
-    origin.map_or(0, |origin| origin.size)
-}
-
 pub(crate) fn segment_freed(
     map: &mut ClusterMap,
     segment: SegmentKey,
@@ -247,7 +249,7 @@ fn segment_count(size: u64) -> u32 {
 }
 
 /// Checks a volume size against the pool's overcommit limit and against `MAX_VOLUME_BYTES`. Volumes are
-/// thin-provisioned, so a pool may be overcommitted. Deleted volumes, and the bytes that clones inherit, do not
+/// thin-provisioned, so a pool may be overcommitted. Deleted volumes and [`ClusterMap::uncounted_bytes`] do not
 /// count. Neither does the space that a large failure domain cannot use.
 ///
 /// If both limits are exceeded, the error reports the pool's limit. Otherwise a user could reduce the size to
@@ -265,7 +267,7 @@ fn check_capacity(
         map.volumes.values().filter(|v| v.pool == pool && Some(v.id) != instead_of && !v.is_hidden());
     // Compute in raw bytes over all copies, because volumes in a pool may have different numbers of copies.
     let used_raw: u128 =
-        others.map(|v| u128::from(v.size - inherited_bytes(map, v.id)) * u128::from(v.copies)).sum();
+        others.map(|v| u128::from(v.size - map.uncounted_bytes(v)) * u128::from(v.copies)).sum();
     let asked_raw = u128::from(size - inherited) * u128::from(copies);
     let limit_raw = u128::from(usable) * u128::from(OVERCOMMIT);
     let fits_pool = used_raw + asked_raw <= limit_raw;

@@ -8,7 +8,7 @@ use holdfast_api::size::show;
 use holdfast_api::vms::{VM, VmDisk, VmInterface};
 use holdfast_api::{ApiError, ErrorKind};
 
-const DISK_COLUMNS: [&str; 5] = ["VOLUME", "SIZE", "BUS", "STATE", "DELETED WITH VM"];
+const DISK_COLUMNS: [&str; 6] = ["VOLUME", "SIZE", "BUS", "STATE", "DELETED WITH VM", "SERIAL"];
 const INTERFACE_COLUMNS: [&str; 5] = ["MAC", "NETWORK", "MODEL", "STATE", "ADDRESSES"];
 
 pub fn disks(context: &Context, vm: &str) -> Result<(), Failure> {
@@ -58,7 +58,7 @@ fn state_text(attaching: bool, detaching: bool) -> String {
     })
 }
 
-fn disk_row(disk: &VmDisk) -> [String; 5] {
+fn disk_row(disk: &VmDisk) -> [String; 6] {
     [
         disk.volume.clone(),
         show(disk.size),
@@ -68,6 +68,7 @@ fn disk_row(disk: &VmDisk) -> [String; 5] {
             + if disk.settings.read_only { ", read-only" } else { "" }
             + &disk.limits_text().map(|limits| format!(", {limits}")).unwrap_or_default(),
         if disk.outlives_vm { "no" } else { "yes" }.into(),
+        disk.settings.serial.clone().unwrap_or_default(),
     ]
 }
 

@@ -6,6 +6,7 @@
 mod owners;
 pub mod returned;
 
+use super::losses;
 use crate::disks::reports;
 use futures::future::join_all;
 use holdfast_api::checks::{CheckFinding, CheckReport};
@@ -17,13 +18,13 @@ use holdfast_host::rpc::{SegmentList, host_requests};
 use holdfast_replication::{CheckReport as Comparison, Verdict};
 use holdfast_types::{
     BLOCK_BYTES, BlockContent, Duration as Pace, HostId, ReplicaRef, SEGMENT_BYTES, SegmentCommandResult,
-    SegmentInfo, SegmentKey, SnapshotNumber, VolumeId,
+    SegmentId, SegmentInfo, SegmentKey, SnapshotId, SnapshotNumber, VolumeId,
 };
 use owners::Owners;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -52,6 +53,9 @@ const IN_DOUBT: &str =
     "differs from the other copies, and none is proved right; see `holdfast volume resolve --help`";
 const STILL_IN_DOUBT: &str =
     "a check or a resync found that this copy differs from one that could not be compared now";
+const LOST: &str = "lost on all copies; restore or discard these blocks";
+const LOST_IN_ORIGIN: &str = "inherited from an origin that has lost them; restore or discard these blocks";
+const MAY_BE_LOST: &str = "may have lost blocks, but no copy of it or of its origin answers";
 const NOT_ACTIVE: &str = "the segment serves no I/O, and this copy may be outdated; see `holdfast events`";
 
 /// The result of checking one segment.
@@ -284,6 +288,8 @@ pub async fn volume(
             checked.findings.splice(..0, segment_findings(current, volume.size, STILL_IN_DOUBT));
         }
 
+        checked.findings.extend(lost_findings(shared, current, volume.size).await);
+
         behind.extend(current.members.iter().filter(|m| !current.active.set.contains(m)).map(|m| m.host));
         segments.pop_front();
         report.bytes += checked.bytes;
@@ -301,6 +307,26 @@ pub async fn volume(
     report_skipped(&map, &skipped, &behind, &mut report);
     owners.report_unchecked(&map, volume.size, &mut report);
     Ok(json!(report).to_string())
+}
+
+/// Returns a finding for each range of a segment that a salvage gave up. The copies of such a range are equal.
+async fn lost_findings(shared: &Shared, info: &SegmentInfo, volume_bytes: u64) -> Vec<CheckFinding> {
+    let SegmentId { volume, index } = info.key.segment;
+    let live = SnapshotId::live(volume);
+    let Some(lost) = losses::lost_ranges(shared, live, index).await else {
+        return segment_findings(info, volume_bytes, MAY_BE_LOST);
+    };
+
+    let problem = if shared.map().lost_blocks(live, index).is_some() { LOST } else { LOST_IN_ORIGIN };
+    let Some(whole) = segment_findings(info, volume_bytes, problem).into_iter().next() else {
+        return Vec::new();
+    };
+    let finding = |range: Range<u64>| CheckFinding {
+        offset: range.start,
+        len: range.end - range.start,
+        ..whole.clone()
+    };
+    lost.into_iter().map(finding).collect()
 }
 
 /// Lists the hosts whose copies were not compared: those that were `skipped`, and those whose copies are `behind`.
