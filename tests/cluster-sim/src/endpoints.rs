@@ -38,7 +38,7 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
         "POST /uploads", "PUT /uploads/{upload}", "POST /uploads/{upload}/finish", "DELETE /uploads/{upload}",
     ]),
     ("They change nothing, or only a label.", &[
-        "POST /import-plans", "POST /import-fingerprints", "POST /backup-targets/{target}/plan-restore",
+        "POST /import-fingerprints", "POST /backup-targets/{target}/plan-restore",
         "POST /backup-targets/{target}/show-password", "PATCH /images/{image}",
     ]),
     ("They share their handlers with those for a VM.", &[

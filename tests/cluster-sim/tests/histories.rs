@@ -82,3 +82,8 @@ fn a_guest_whose_daemon_dies_at_its_start_never_runs_beside_its_successor() {
 fn a_guest_runs_again_although_its_migration_s_source_hangs_after_the_handover() {
     play("script hung-source");
 }
+
+#[test]
+fn maintenance_and_a_failure_go_as_predicted() {
+    play("script predictions");
+}

@@ -4,6 +4,7 @@
 mod blanks;
 mod domains;
 mod explanations;
+mod predictions;
 mod random;
 mod scripts;
 mod systematic;

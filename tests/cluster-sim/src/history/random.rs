@@ -71,6 +71,11 @@ impl History {
         self.populate(themes.iter().any(|(theme, _)| *theme == Theme::Backups), vm_options)?;
 
         while self.world.now() < LENGTH {
+            if self.one_in(5) {
+                self.play_foretold_round(&operations)?;
+                continue;
+            }
+
             let style = self.pick(&[
                 Style::Orderly,
                 Style::Interrupted,

@@ -15,6 +15,7 @@ pub enum Script {
     LostMajority,
     EarlyCrash,
     HungSource,
+    Predictions,
 }
 
 impl History {
@@ -24,8 +25,16 @@ impl History {
             Script::LostMajority => self.lose_the_majority()?,
             Script::EarlyCrash => self.crash_after_a_start()?,
             Script::HungSource => self.hang_during_a_handover()?,
+            Script::Predictions => self.test_predictions()?,
         }
         self.conclude(&[])
+    }
+
+    /// Shows that the second host in maintenance is not called safe, and that no failover is promised while it is disarmed.
+    fn test_predictions(&mut self) -> Result<()> {
+        self.populate_evenly(false)?;
+        self.compare_maintenance(&[0, 1])?;
+        self.compare_failover(2, true)
     }
 
     fn wait(&mut self, seconds: u64) -> Result<()> {

@@ -69,7 +69,9 @@ impl History {
         self.populate_evenly(true)?;
         for (_, operation) in operations::all() {
             let plays = self.prepare_one(operation)?;
-            self.begin(&plays[0], 0, operation.command)?;
+            if let Some(line) = plays[0].fill(&mut self.world, 0, operation.command)? {
+                self.compare_dry_run(0, &line)?;
+            }
             self.world.finish_commands(TOUR_PATIENCE)?;
             let failed = &self.world.round.failed_commands;
             ensure!(failed.is_empty(), "refused: {failed:?} fails in a sound cluster");
