@@ -171,8 +171,7 @@ install_python_programs() {
     if cmp -s "$pins" "$at/requirements.txt" && "$at/bin/python" -c "import $4" 2>/dev/null; then return 0; fi
     install_packages python3-venv
     say "Installing $1"
-    # Debian's own Python is a third faster than one that was built with the default options.
-    /usr/bin/python3 -m venv --clear "$at" && "$at/bin/pip" install -q -r "$pins" || fail "$1 could not be installed"
+    python3 -m venv --clear "$at" && "$at/bin/pip" install -q -r "$pins" || fail "$1 could not be installed"
     cp "$pins" "$at/"
 }
 
