@@ -17,12 +17,14 @@ networks     |--minutes 60                |network_faults   |the network checks 
 guard        |                            |                 |the sensors of the guard            |200 replays of the incident with real cron, and the time to notify (15 minutes)
 guard-debian |                            |                 |the verdicts of the guard           |that Debian 12 and 13 cause no finding, and the time for 200,000 files
 guard-soak   |--minutes 60                |guard_soak       |the surveys of the guard            |the cost of a guard during migrations and backups
-guests       |                            |                 |firmware, ports or backup files     |the three dearest guests: a secret in the TPM, a hostile guest under guestfish, and the VLANs of a kernel
+guests       |                            |                 |devices, ports or backup files      |the dearest guests: each bus and model, UEFI variables, a secret in the TPM, guestfish, Open vSwitch and VLANs
+conformance  |                            |conformance      |SCSI or iSCSI                       |that the conformance tests of libiscsi fail only where they are known to
 preparation  |                            |guest_preparation|the preparation of imported guests  |that virt-v2v makes a Debian boot which finds no disk after its import
 console      |                            |console_rules    |the web console                     |the design rules of the console with 1,000 volumes (needs Node.js)
 upgrade      |--from last-release         |upgrade          |a format on the wire or in the map  |a rolling upgrade from the last release, or from a program, while a client writes
 first-format |--first first-release --from last-release|first_format|the readers of format 54 |the ways from the programs of version 0.1 to this build, with and without a confirmation
 package      |                            |                 |the package, its units or programs  |installing from the repository, using, upgrading and removing the package on Debian 12 and 13
+role         |                            |                 |the package, init, join or the role |that the Ansible role turns three fresh Debians into one cluster
 lab          |                            |                 |packaging, updates or networks      |cables, an update, power cuts and a shutdown on the servers of ./x lab, by the manual
 lab-guests   |                            |                 |QEMU, firmware or templates         |cloud-init, templates, Secure Boot and the TPM under KVM, on those servers
 lab-storage  |                            |                 |packaging, iSCSI or disks           |multipath, fence agents, encryption, a failing disk and the package being removed, on those servers
@@ -31,7 +33,8 @@ services     |                            |                 |the packages that .
 '
 
 # The tests of the suite `guests`. They stay beside the scenarios whose helpers they use.
-readonly DEAREST_GUESTS='test(a_sealed_secret_survives) | test(the_files_of_a_hostile_guest) | test(the_kernels_vlans)'
+readonly DEAREST_GUESTS='test(a_sealed_secret_survives) | test(the_files_of_a_hostile_guest) | test(the_kernels_vlans) |
+    test(a_guest_uses_every_bus_and_model) | test(uefi_variables_follow_a_vm) | test(a_guest_on_open_vswitch_changes)'
 
 suites() { sed '/^$/d; s/ *|/|/g' <<<"$SUITES"; }
 
@@ -169,6 +172,13 @@ suite_guests() {
     run_selected -E "$DEAREST_GUESTS"
     [ ! -s "$HOLDFAST_RECORD/skipped" ] || fail "skipped: $(cat "$HOLDFAST_RECORD/skipped")"
 }
+
+suite_conformance() {
+    build_tests
+    run_selected --run-ignored only -E 'test(/^conformance::/)'
+}
+
+suite_role() { run_ansible_tests role; }
 
 suite_preparation() {
     # libguestfs needs mdadm and lvm2, whose udev rules and cron jobs start by themselves.

@@ -164,7 +164,7 @@ totals_of() {
 test_integrations() {
     local log=$HOLDFAST_RECORD/provider.log status=0
     install_packages zip
-    { test_provider "$HOLDFAST_RECORD/skipped" >"$log" 2>&1; } | test_ansible || status=1
+    { test_provider "$HOLDFAST_RECORD/skipped" >"$log" 2>&1; } | test_ansible lint modules || status=1
     cat "$log"
     return $status
 }

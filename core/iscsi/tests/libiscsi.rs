@@ -1,7 +1,7 @@
 //! Tests sessions with real initiators: the tools of libiscsi and QEMU. If a tool is missing, its test fails
 //! and names the package to install.
 //!
-//! The libiscsi conformance suite runs against a cluster in tests/tests/storage/conformance.rs.
+//! The libiscsi conformance suite runs against a cluster in tests/tests/suites/conformance.rs.
 
 mod server;
 

@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
 # Installs the collection as a user would, and runs its checks side by side. tasks/ansible.sh calls this script as root.
 #
-# usage: run.sh WORK_DIR [lint|modules|role]...
+# usage: run.sh WORK_DIR lint|modules|role...
 #
 # Each check has its own processes and network, so it collides with no other cluster, and leaves nothing running.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")"
 work=${1:?a folder that has the archive in collection/}
 shift
-[ $# -gt 0 ] || set -- lint modules role
 export LC_ALL=C.UTF-8 PYTHONDONTWRITEBYTECODE=1 ANSIBLE_NOCOLOR=1 ANSIBLE_SSH_CONTROL_PATH_DIR=/run
 # The pinned ansible-core imports DSA from the pinned cryptography, which warns in every command.
 export PYTHONWARNINGS="ignore:DSA is deprecated"

@@ -2,7 +2,6 @@
 
 mod balance;
 mod bitrot;
-mod conformance;
 mod copies;
 mod differences;
 mod disk_errors;

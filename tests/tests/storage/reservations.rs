@@ -1,5 +1,5 @@
 //! Tests SCSI reservations across hosts and through their failures. The parts share one cluster, and each leaves
-//! the volume without keys. `conformance.rs` covers the rules of the single commands.
+//! the volume without keys. The suite `conformance` covers the rules of the single commands.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::libiscsi::Status::{Attention, Conflict, Good, Other};

@@ -1,6 +1,7 @@
 //! The long scenarios of the suites. `./x help` says which suite runs each, and after which changes.
 
 mod alarm_faults;
+mod conformance;
 mod console_rules;
 mod disasters;
 mod first_format;

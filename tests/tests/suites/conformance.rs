@@ -49,6 +49,7 @@ fn skips(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
+#[ignore = "./x test conformance runs it"]
 fn the_conformance_suite_of_libiscsi_fails_only_where_it_is_known_to() {
     let cluster = Cluster::start(3);
     let mut text = String::new();
