@@ -3,12 +3,12 @@ import { allPages, objectPath } from "../shared/api.js";
 import { note, openDialog, showError } from "../shared/dialog.js";
 import { count } from "../shared/format.js";
 import { tagNames } from "../shared/names.js";
-import { roleText } from "../shared/rights.js";
+import { isWholeAdmin, roleText } from "../shared/rights.js";
 import { DEFAULTS } from "../shared/rules.js";
 import { all, me } from "../shared/store.js";
 export const newPassword = (label) => ({ name: "password", label, kind: "password", autocomplete: "new-password", required: true, hint: "at least 12 characters and hard to guess, such as four random words" });
-const roleFields = () => [
-    { name: "role", label: "Role", kind: "one", value: DEFAULTS.role, options: [["viewer", "viewer: read only"], ["operator", "operator: also start, stop and use VMs"], ["admin", "admin: also change and delete"]] },
+const roleFields = (role = DEFAULTS.role) => [
+    { name: "role", label: "Role", kind: "one", value: role, options: [["viewer", "viewer: read only"], ["operator", "operator: also start, stop and use VMs"], ["admin", "admin: also change and delete"]] },
     { name: "tag", label: "Only VMs with this tag", options: tagNames(), hint: "leave empty for the whole cluster" },
 ];
 /** Describes a new role with the number of its VMs, which reveals a mistyped tag. */
@@ -16,6 +16,9 @@ const reachText = (it) => it.tag ? `${roleText(it)} (${count(all("vm").filter((v
 const granteeText = ({ provider, user, group }) => `${group ? `group ${group}` : `user ${user}`}${provider ? ` of ${provider}` : ""}`;
 const isOwn = (name) => !!name && name === me.value?.user?.name;
 const OWN_ACCOUNT = "This is your own account, so you will be logged out.";
+const NO_ADMIN = "No admin will be left. Only root on a host, or an API token, can then grant that role again.";
+/** Says what follows from the removal of these grants. */
+const consequences = (isOwnAccount, grants) => [isOwnAccount && OWN_ACCOUNT, grants.some((grant) => grant.is_last_admin) && NO_ADMIN].filter(Boolean).join(" ");
 const userPath = (user) => objectPath("users", user);
 /** Warns of the orphaned credentials. The request fails if the user has just removed their own access. */
 function warnOfOrphans() {
@@ -58,7 +61,7 @@ export const userActions = [
     {
         label: "Remove…", role: "admin", isDangerous: true,
         run: (user) => openDialog({
-            title: `Remove user ${user.name}?`, about: isOwn(user.name) && OWN_ACCOUNT,
+            title: `Remove user ${user.name}?`, about: consequences(isOwn(user.name), user.grants),
             verb: "Remove", request: () => ["DELETE", userPath(user)],
             done: () => {
                 warnOfOrphans();
@@ -70,7 +73,7 @@ export const userActions = [
 export const removeGrant = {
     label: "Remove…", role: "admin", isDangerous: true,
     run: (grant) => openDialog({
-        title: `Take the role ${roleText(grant)} from ${granteeText(grant)}?`, about: !grant.provider && isOwn(grant.user) && OWN_ACCOUNT,
+        title: `Take the role ${roleText(grant)} from ${granteeText(grant)}?`, about: consequences(!grant.provider && isOwn(grant.user), [grant]),
         verb: "Remove", request: () => ["DELETE", `/grants/${grant.id}`], done: warnOfOrphans,
     }),
 };
@@ -118,15 +121,17 @@ export const adoptCredential = {
         request: () => ["POST", "/credentials/adopt", { kind, name }], done: () => `The credential ${kind} ${name} is adopted`,
     }),
 };
+/** Opens the form for a new user. It proposes an admin until the cluster has one. */
+const addUser = (grants) => openDialog({
+    title: "Add a user", about: "The user can later change the password and add a second factor.",
+    fields: [
+        { name: "name", label: "User name", required: true, hint: "lower-case letters, digits and hyphens; shown in events" }, newPassword("Password"),
+        ...roleFields(grants.some(isWholeAdmin) ? undefined : "admin"),
+    ],
+    verb: "Add", request: (values) => ["POST", "/users", values], done: ({ name, grants }) => `User ${name} is ${grants.map(reachText).join(", ")}`,
+});
 export const peopleCreations = [
-    {
-        type: "user", label: "Add user…", role: "admin",
-        run: () => openDialog({
-            title: "Add a user", about: "The user can later change the password and add a second factor.",
-            fields: [{ name: "name", label: "User name", required: true, hint: "lower-case letters, digits and hyphens; shown in events" }, newPassword("Password"), ...roleFields()],
-            verb: "Add", request: (values) => ["POST", "/users", values], done: ({ name, grants }) => `User ${name} is ${grants.map(reachText).join(", ")}`,
-        }),
-    },
+    { type: "user", label: "Add user…", role: "admin", run: () => void allPages("/grants").then(addUser, showError) },
     { type: "grant", label: "Grant role…", role: "admin", run: () => void allPages("/login-providers").then(chooseGrantee, showError) },
     {
         type: "login-provider", label: "Add login provider…", role: "admin",

@@ -38,8 +38,15 @@ export const settingFacts = (it) => [
     ["Boots with", it.uefi ? "UEFI" : "BIOS"], ["Secure Boot", it.secure_boot ? "on" : "off"], ["TPM", it.tpm ? "2.0" : "none"],
     ["Freeze for backups", it.freeze ? "on" : "off"], ["Boot order", bootText(it.boot.join())], ["Guest", it.windows ? "Windows" : undefined], ["CD-ROMs", it.cdroms.join(", ")],
 ];
-/** Describes the settings of `next` that differ from `now`. */
-export function pendingText(now, next) {
-    const current = new Map(settingFacts(now));
-    return settingFacts(next).filter(([name, value]) => value !== current.get(name)).map(([name, value]) => `${name}: ${value ?? "default"}`).join("; ");
+/** Describes each change that takes effect at the VM's next start. */
+export function pendingChanges(vm) {
+    const current = new Map(settingFacts(vm));
+    const settings = vm.pending_config ? settingFacts(vm.pending_config).filter(([name, value]) => value !== current.get(name)) : [];
+    return [
+        ...settings.map(([name, value]) => `${name}: ${value ?? "default"}`),
+        ...vm.disks.filter((disk) => disk.pending_boot).map((disk) => `Boot disk: ${disk.volume}`),
+        ...vm.disks.filter((disk) => disk.pending_bus).map((disk) => `Bus of ${disk.volume}: ${disk.pending_bus}`),
+        ...vm.interfaces.filter((one) => one.pending_model).map((one) => `Model of ${one.mac}: ${one.pending_model}`),
+        ...(vm.upgrade_hardware ? ["Virtual hardware: the newest"] : []),
+    ];
 }

@@ -153,7 +153,10 @@ export const vmActions = [
             about: "The template gets the hardware and a copy of every disk, and appears under Images. The VM stays as it is. Shut it down first for a clean copy. Remove secrets first, such as passwords and private keys: every VM from the template gets the files on the disks. Run sysprep in Windows.",
             fields: [{ name: "name", label: "Name of the template", required: true }],
             verb: "Create", request: ({ name }) => ["POST", "/images", { name, from_vm: vm.name }],
-            done: (_, { name }) => _jsxs(_Fragment, { children: ["The template ", _jsx("a", { href: `/images/${name}`, children: String(name) }), " is being created."] }),
+            done: ({ warnings }, { name }) => {
+                warn(warnings);
+                return _jsxs(_Fragment, { children: ["The template ", _jsx("a", { href: `/images/${name}`, children: String(name) }), " is being created."] });
+            },
         }),
     },
     {

@@ -24,7 +24,12 @@ function concerns({ hosts, backups, ha }) {
     const saturated = hosts.filter(isSaturated);
     const lacking = backups.filter(({ state }) => ["failed", "overdue", "unscheduled"].includes(state));
     const unprotected = lacking.reduce((sum, { vms }) => sum + vms, 0);
+    const resting = all("host").filter((host) => host.maintenance);
     const found = [];
+    if (resting.length === 1)
+        found.push(_jsxs("a", { href: `/hosts/${resting[0].id}`, children: [resting[0].name, " is in maintenance"] }));
+    if (resting.length > 1)
+        found.push(_jsxs("a", { href: "/hosts", children: [resting.length, " hosts are in maintenance"] }));
     if (saturated.length === 1)
         found.push(_jsxs("a", { href: `/hosts/${saturated[0].host}`, children: [hostName(saturated[0].host), " is saturated"] }));
     if (saturated.length > 1)

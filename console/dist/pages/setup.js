@@ -2,9 +2,11 @@ import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The steps that remain until a new cluster is ready for use. Only admins see them, on the overview.
 import { useState } from "preact/hooks";
 import { Button, creations, startAction } from "../shared/action.js";
-import { useAnswer } from "../shared/answer.js";
+import { alarms } from "../shared/alarms.js";
+import { useAnswer, useList } from "../shared/answer.js";
 import { openDialog } from "../shared/dialog.js";
 import { Section, State } from "../shared/parts.js";
+import { isWholeAdmin } from "../shared/rights.js";
 import { all, cluster } from "../shared/store.js";
 /** Returns true if a list has an item. */
 function useHasItems(path) {
@@ -27,15 +29,16 @@ function testStep() {
         : { ...step, isDone, why: "It needs an image for its temporary VM.", action: { label: "Add image…", type: "image" } };
 }
 function useSteps() {
-    const hasUser = useHasItems("/users");
-    const hasProvider = useHasItems("/login-providers");
+    const hasAdmin = useList("/grants").is?.some(isWholeAdmin);
+    const hasTarget = useHasItems("/alarm-targets");
+    const isFailing = alarms.value.some(({ code }) => code === "notifications-failing");
     return [
         {
-            title: "A user", isDone: hasUser || hasProvider, why: "Each login needs a link so far.",
+            title: "An admin", isDone: hasAdmin, why: "Each login of an admin needs a link so far.",
             action: { label: "Add user…", type: "user" }, page: "/settings?tab=users",
         },
         {
-            title: "Notifications", isDone: useHasItems("/alarm-targets"), why: "Nobody is told of an alarm yet.",
+            title: "Notifications", isDone: hasTarget && !isFailing, why: isFailing ? "A target does not accept its messages." : "Nobody is told of an alarm yet.",
             action: { label: "Add notifications…", type: "target" }, page: "/settings",
         },
         {

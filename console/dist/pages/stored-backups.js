@@ -7,7 +7,7 @@ import { networksField, replacements } from "../actions/site-restore.js";
 import { ActionButtons } from "../shared/action.js";
 import { useList } from "../shared/answer.js";
 import { allPages } from "../shared/api.js";
-import { openDialog } from "../shared/dialog.js";
+import { openDialog, warn } from "../shared/dialog.js";
 import { bytes, time } from "../shared/format.js";
 import { Icon } from "../shared/icons.js";
 import { State, Text } from "../shared/parts.js";
@@ -40,7 +40,10 @@ const backupActions = [
             ],
             verb: "Restore",
             request: (values) => ["POST", `${backupPath(backup)}/restore`, { ...withNumbers(values, "copies"), networks: replacements(values.networks) }],
-            done: (_, values) => `Restoring as ${values.name}`,
+            done: ({ warnings }, values) => {
+                warn(warnings);
+                return `Restoring as ${values.name}`;
+            },
         }),
     },
     {
@@ -52,7 +55,7 @@ const backupActions = [
         label: "Restore in place…", role: "admin", route: "POST /backup-targets/{target}/backups/{backup}/restore", vm: nameOfVm, isDangerous: true,
         fits: (backup) => backup.type !== "image",
         run: (backup) => openDialog({
-            title: `Overwrite ${backup.name_reused ? "the VM that was once named " : ""}${backup.name}?`, about: `${describe(backup)} is restored. The disks must not be in use.`,
+            title: `Overwrite ${backup.name_reused ? `the ${noun(backup.type)} that was once named ` : ""}${backup.name}?`, about: `${describe(backup)} is restored. The disks must not be in use.`,
             fields: permittedFields("POST /backup-targets/{target}/backups/{backup}/restore", [...(backup.type === "vm" ? [diskField] : []), overwrittenField, lossField, forceField]),
             verb: "Overwrite",
             request: (values) => ["POST", `${backupPath(backup)}/restore`, { ...values, in_place: true }],
@@ -103,7 +106,7 @@ export function StoredBackups({ of }) {
                 : is.hasTargets ? "No backups yet. Start one on the page of a VM, a volume or an image."
                     : _jsxs(_Fragment, { children: ["No backups yet. To store one, first ", _jsx("a", { href: "/backups?tab=targets", children: "add a target" }), "."] });
     return (_jsxs(_Fragment, { children: [is?.failures.map((failure) => _jsxs("p", { class: "wrong", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsx("span", { children: _jsx(Text, { of: failure }) })] }, failure)), awaited.length > 0 && _jsxs("p", { class: "dim", children: ["Waiting for ", awaited.join(", "), "\u2026"] }), _jsx(Table, { title: of ? undefined : "Backups", rows: is?.backups ?? [], id: (backup) => `${backup.target} ${backup.id}`, sort: "-created", empty: empty, act: (backup) => _jsx(ActionButtons, { of: backupActions, it: backup, name: `backup ${shortId(backup)} of ${backup.name}` }), columns: [
-                    { title: "Name", by: (backup) => backup.name, show: ({ name, name_reused, warning }) => _jsxs(_Fragment, { children: [name, name_reused && _jsx("small", { class: "tag", children: "an earlier VM" }), warning && _jsx("div", { children: _jsx(State, { of: "critical", children: warning }) })] }) },
+                    { title: "Name", by: (backup) => backup.name, show: ({ name, type, name_reused, warning }) => _jsxs(_Fragment, { children: [name, name_reused && _jsxs("small", { class: "tag", children: ["an earlier ", noun(type)] }), warning && _jsx("div", { children: _jsx(State, { of: "critical", children: warning }) })] }) },
                     { title: "Type", by: (backup) => noun(backup.type), wide: true },
                     { title: "Created", by: (backup) => backup.sequence, show: (backup) => time(backup.created_ms), right: true },
                     { title: "Size", by: (backup) => backup.size, show: (backup) => bytes(backup.size), right: true, wide: true },

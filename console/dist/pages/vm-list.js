@@ -2,6 +2,7 @@ import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-ru
 // The list of VMs, with their load and their backups.
 import { useMemo } from "preact/hooks";
 import { BatchButtons, BatchProgress } from "../actions/vm-batch.js";
+import { pendingChanges } from "../actions/vm-settings.js";
 import { ActionMenu, Creations, SelectedVms } from "../shared/action.js";
 import { bytes, now, roughSpan, time } from "../shared/format.js";
 import { Icon } from "../shared/icons.js";
@@ -13,7 +14,7 @@ import { Table } from "../shared/table.js";
 const addresses = (vm) => vm.interfaces.flatMap((one) => one.addresses);
 const tags = (vm) => vm.tags ?? [];
 /** Returns true if some of the VM's settings take effect only at its next start. */
-const hasPendingChanges = (vm) => !!(vm.pending_config || vm.upgrade_hardware || vm.disks.some((disk) => disk.pending_bus) || vm.interfaces.some((one) => one.pending_model));
+const hasPendingChanges = (vm) => !!vm.pending_config || pendingChanges(vm).length > 0;
 const PENDING = "Changes take effect at the next start";
 /** Shows a VM's name. A narrow screen has no column for pending changes, so their mark stands here. */
 const Name = ({ of: vm }) => (_jsxs(_Fragment, { children: [hasPendingChanges(vm) && _jsxs("span", { class: "narrow info", role: "img", "aria-label": PENDING, children: [_jsx(Icon, { of: "info" }), " "] }), _jsx("a", { href: `/vms/${vm.name}`, title: vm.note || vm.name, children: vm.name })] }));

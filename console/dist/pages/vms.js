@@ -1,6 +1,6 @@
 import { Fragment as _Fragment, jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The detail page of a VM.
-import { pendingText } from "../actions/vm-settings.js";
+import { pendingChanges } from "../actions/vm-settings.js";
 import { restart } from "../actions/vms.js";
 import { ActionButtons, Buttons } from "../shared/action.js";
 import { useAnswer } from "../shared/answer.js";
@@ -19,7 +19,7 @@ function RestartNotice({ vm }) {
         return null;
     return _jsxs(Notice, { tone: "info", children: ["The VM was restarted ", _jsx(Age, { at: vm.started_ms }), ", after ", own.host_failed ? `a failure of ${own.host_name}` : `a crash on ${own.host_name}`, ". The guest saw that as a power cut."] });
 }
-const Notices = ({ vm }) => (_jsxs(_Fragment, { children: [vm.reason && _jsx(Notice, { children: _jsx(Text, { of: vm.reason }) }), _jsx(RestartNotice, { vm: vm }), vm.migration_target != null && _jsxs(Notice, { tone: "info", children: ["Migrating to ", hostName(vm.migration_target), "."] }), vm.changing_cdroms && _jsx(Notice, { tone: "info", children: "The change of a CD-ROM is not in effect yet." }), vm.pending_config && _jsxs(Notice, { tone: "info", action: _jsx(ActionButtons, { of: [restart], it: vm }), children: [_jsx("b", { children: "At next start" }), " ", pendingText(vm, vm.pending_config)] })] }));
+const Notices = ({ vm }) => (_jsxs(_Fragment, { children: [vm.reason && _jsx(Notice, { children: _jsx(Text, { of: vm.reason }) }), _jsx(RestartNotice, { vm: vm }), vm.migration_target != null && _jsxs(Notice, { tone: "info", children: ["Migrating to ", hostName(vm.migration_target), "."] }), vm.changing_cdroms && _jsx(Notice, { tone: "info", children: "The change of a CD-ROM is not in effect yet." }), pendingChanges(vm).length > 0 && _jsxs(Notice, { tone: "info", action: _jsx(ActionButtons, { of: [restart], it: vm }), children: [_jsx("b", { children: "At next start" }), " ", pendingChanges(vm).join("; ")] })] }));
 export function Machine({ name }) {
     const vm = one("vm", name);
     if (!vm)

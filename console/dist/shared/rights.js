@@ -14,3 +14,4 @@ export function ownRoles() {
     const { cluster_role, tag_roles = {} } = me.value ?? {};
     return [cluster_role, ...Object.entries(tag_roles).map(([tag, role]) => roleText({ role, tag }))].filter(Boolean).join(", ");
 }
+export const isWholeAdmin = ({ role, tag }) => role === "admin" && !tag;

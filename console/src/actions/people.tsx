@@ -4,7 +4,7 @@ import { allPages, objectPath } from "../shared/api.js";
 import { type Field, type Values, note, openDialog, showError } from "../shared/dialog.js";
 import { count } from "../shared/format.js";
 import { tagNames } from "../shared/names.js";
-import { roleText } from "../shared/rights.js";
+import { isWholeAdmin, roleText } from "../shared/rights.js";
 import { DEFAULTS } from "../shared/rules.js";
 import { all, me } from "../shared/store.js";
 import type { ApiToken, Credential, Grant, ListedJoinToken, LoginProvider, NewApiToken, User } from "../shared/types.js";
@@ -12,8 +12,8 @@ import type { ApiToken, Credential, Grant, ListedJoinToken, LoginProvider, NewAp
 export const newPassword = (label: string): Field =>
   ({ name: "password", label, kind: "password", autocomplete: "new-password", required: true, hint: "at least 12 characters and hard to guess, such as four random words" });
 
-const roleFields = (): Field[] => [
-  { name: "role", label: "Role", kind: "one", value: DEFAULTS.role, options: [["viewer", "viewer: read only"], ["operator", "operator: also start, stop and use VMs"], ["admin", "admin: also change and delete"]] },
+const roleFields = (role: string = DEFAULTS.role): Field[] => [
+  { name: "role", label: "Role", kind: "one", value: role, options: [["viewer", "viewer: read only"], ["operator", "operator: also start, stop and use VMs"], ["admin", "admin: also change and delete"]] },
   { name: "tag", label: "Only VMs with this tag", options: tagNames(), hint: "leave empty for the whole cluster" },
 ];
 
@@ -24,6 +24,12 @@ const reachText = (it: Pick<Grant, "role" | "tag">) =>
 const granteeText = ({ provider, user, group }: Grant) => `${group ? `group ${group}` : `user ${user}`}${provider ? ` of ${provider}` : ""}`;
 const isOwn = (name?: string | null) => !!name && name === me.value?.user?.name;
 const OWN_ACCOUNT = "This is your own account, so you will be logged out.";
+const NO_ADMIN = "No admin will be left. Only root on a host, or an API token, can then grant that role again.";
+
+/** Says what follows from the removal of these grants. */
+const consequences = (isOwnAccount: boolean, grants: Grant[]) =>
+  [isOwnAccount && OWN_ACCOUNT, grants.some((grant) => grant.is_last_admin) && NO_ADMIN].filter(Boolean).join(" ");
+
 const userPath = (user: User) => objectPath("users", user);
 
 /** Warns of the orphaned credentials. The request fails if the user has just removed their own access. */
@@ -76,7 +82,7 @@ export const userActions: Action<User>[] = [
     label: "Remove…", role: "admin", isDangerous: true,
     run: (user) =>
       openDialog({
-        title: `Remove user ${user.name}?`, about: isOwn(user.name) && OWN_ACCOUNT,
+        title: `Remove user ${user.name}?`, about: consequences(isOwn(user.name), user.grants),
         verb: "Remove", request: () => ["DELETE", userPath(user)],
         done: () => {
           warnOfOrphans();
@@ -90,7 +96,7 @@ export const removeGrant: Action<Grant> = {
   label: "Remove…", role: "admin", isDangerous: true,
   run: (grant) =>
     openDialog({
-      title: `Take the role ${roleText(grant)} from ${granteeText(grant)}?`, about: !grant.provider && isOwn(grant.user) && OWN_ACCOUNT,
+      title: `Take the role ${roleText(grant)} from ${granteeText(grant)}?`, about: consequences(!grant.provider && isOwn(grant.user), [grant]),
       verb: "Remove", request: () => ["DELETE", `/grants/${grant.id}`], done: warnOfOrphans,
     }),
 };
@@ -148,16 +154,19 @@ export const adoptCredential: Action<Credential> = {
     }),
 };
 
+/** Opens the form for a new user. It proposes an admin until the cluster has one. */
+const addUser = (grants: Grant[]) =>
+  openDialog({
+    title: "Add a user", about: "The user can later change the password and add a second factor.",
+    fields: [
+      { name: "name", label: "User name", required: true, hint: "lower-case letters, digits and hyphens; shown in events" }, newPassword("Password"),
+      ...roleFields(grants.some(isWholeAdmin) ? undefined : "admin"),
+    ],
+    verb: "Add", request: (values) => ["POST", "/users", values], done: ({ name, grants }: User) => `User ${name} is ${grants.map(reachText).join(", ")}`,
+  });
+
 export const peopleCreations: Creation[] = [
-  {
-    type: "user", label: "Add user…", role: "admin",
-    run: () =>
-      openDialog({
-        title: "Add a user", about: "The user can later change the password and add a second factor.",
-        fields: [{ name: "name", label: "User name", required: true, hint: "lower-case letters, digits and hyphens; shown in events" }, newPassword("Password"), ...roleFields()],
-        verb: "Add", request: (values) => ["POST", "/users", values], done: ({ name, grants }: User) => `User ${name} is ${grants.map(reachText).join(", ")}`,
-      }),
-  },
+  { type: "user", label: "Add user…", role: "admin", run: () => void allPages<Grant>("/grants").then(addUser, showError) },
   { type: "grant", label: "Grant role…", role: "admin", run: () => void allPages<LoginProvider>("/login-providers").then(chooseGrantee, showError) },
   {
     type: "login-provider", label: "Add login provider…", role: "admin",

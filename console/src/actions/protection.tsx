@@ -68,9 +68,10 @@ function rollBack(of: Named, snapshot: Snapshot) {
   const field: Field = isRunning
     ? { name: "restart", label: "Stop the running VM as if its power were cut, and start it afterwards", kind: "check", required: true }
     : { name: "force", label: "Even if initiators are connected or a host does not answer; their caches are then wrong", kind: "check" };
+  const added = snapshot.added?.length ? ` These disks are newer than the snapshot, and keep their data: ${snapshot.added.join(", ")}.` : "";
   openDialog({
     title: `Roll ${of.name} back to ${snapshot.name}?`,
-    about: `The ${noun(of.type)} returns to its data from ${time(snapshot.created_ms)}. The current data is kept as a new snapshot.${snapshot.doubtful ? " This snapshot may be inconsistent after a salvage or recovery." : ""}`,
+    about: `The ${noun(of.type)} returns to its data from ${time(snapshot.created_ms)}. The current data is kept as a new snapshot.${added}${snapshot.doubtful ? " This snapshot may be inconsistent after a salvage or recovery." : ""}`,
     fields: [field, ...leaveOut([...snapshot.detached, ...snapshot.missing])], verb: "Roll back",
     request: (values) => ["POST", `${pathOf(of)}/snapshots/${objectSegment(snapshot)}/rollback`, values],
     done: ({ warnings }: { warnings?: string[] }) => (warnings ? warn(warnings) : `Rolling ${of.name} back to ${snapshot.name}`),

@@ -3,7 +3,7 @@ import type { Field, Values } from "../shared/dialog.js";
 import { bytes, exactBytes } from "../shared/format.js";
 import { DEFAULTS } from "../shared/rules.js";
 import { all } from "../shared/store.js";
-import type { VmSettings } from "../shared/types.js";
+import type { Vm, VmSettings } from "../shared/types.js";
 
 export { NEW_SETTINGS } from "../shared/rules.js";
 
@@ -54,8 +54,15 @@ export const settingFacts = (it: VmSettings): [string, string | number | undefin
   ["Freeze for backups", it.freeze ? "on" : "off"], ["Boot order", bootText(it.boot.join())], ["Guest", it.windows ? "Windows" : undefined], ["CD-ROMs", it.cdroms.join(", ")],
 ];
 
-/** Describes the settings of `next` that differ from `now`. */
-export function pendingText(now: VmSettings, next: VmSettings) {
-  const current = new Map(settingFacts(now));
-  return settingFacts(next).filter(([name, value]) => value !== current.get(name)).map(([name, value]) => `${name}: ${value ?? "default"}`).join("; ");
+/** Describes each change that takes effect at the VM's next start. */
+export function pendingChanges(vm: Vm) {
+  const current = new Map(settingFacts(vm));
+  const settings = vm.pending_config ? settingFacts(vm.pending_config).filter(([name, value]) => value !== current.get(name)) : [];
+  return [
+    ...settings.map(([name, value]) => `${name}: ${value ?? "default"}`),
+    ...vm.disks.filter((disk) => disk.pending_boot).map((disk) => `Boot disk: ${disk.volume}`),
+    ...vm.disks.filter((disk) => disk.pending_bus).map((disk) => `Bus of ${disk.volume}: ${disk.pending_bus}`),
+    ...vm.interfaces.filter((one) => one.pending_model).map((one) => `Model of ${one.mac}: ${one.pending_model}`),
+    ...(vm.upgrade_hardware ? ["Virtual hardware: the newest"] : []),
+  ];
 }

@@ -32,7 +32,11 @@ function concerns({ hosts, backups, ha }: Summary) {
   const lacking = backups.filter(({ state }) => ["failed", "overdue", "unscheduled"].includes(state));
   const unprotected = lacking.reduce((sum, { vms }) => sum + vms, 0);
 
+  const resting = all("host").filter((host) => host.maintenance);
+
   const found = [];
+  if (resting.length === 1) found.push(<a href={`/hosts/${resting[0].id}`}>{resting[0].name} is in maintenance</a>);
+  if (resting.length > 1) found.push(<a href="/hosts">{resting.length} hosts are in maintenance</a>);
   if (saturated.length === 1) found.push(<a href={`/hosts/${saturated[0].host}`}>{hostName(saturated[0].host)} is saturated</a>);
   if (saturated.length > 1) found.push(<a href="/hosts">{saturated.length} hosts are saturated</a>);
   if (unprotected) found.push(<a href="/backups?tab=status">{count(unprotected, "VM lacks", "VMs lack")} regular backups</a>);

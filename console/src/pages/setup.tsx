@@ -1,11 +1,13 @@
 // The steps that remain until a new cluster is ready for use. Only admins see them, on the overview.
 import { useState } from "preact/hooks";
 import { Button, creations, startAction } from "../shared/action.js";
-import { useAnswer } from "../shared/answer.js";
+import { alarms } from "../shared/alarms.js";
+import { useAnswer, useList } from "../shared/answer.js";
 import { openDialog } from "../shared/dialog.js";
 import { Section, State } from "../shared/parts.js";
+import { isWholeAdmin } from "../shared/rights.js";
 import { all, cluster } from "../shared/store.js";
-import type { TestReport } from "../shared/types.js";
+import type { Grant, TestReport } from "../shared/types.js";
 
 interface Step {
   title: string;
@@ -40,15 +42,16 @@ function testStep(): Step {
 }
 
 function useSteps(): Step[] {
-  const hasUser = useHasItems("/users");
-  const hasProvider = useHasItems("/login-providers");
+  const hasAdmin = useList<Grant>("/grants").is?.some(isWholeAdmin);
+  const hasTarget = useHasItems("/alarm-targets");
+  const isFailing = alarms.value.some(({ code }) => code === "notifications-failing");
   return [
     {
-      title: "A user", isDone: hasUser || hasProvider, why: "Each login needs a link so far.",
+      title: "An admin", isDone: hasAdmin, why: "Each login of an admin needs a link so far.",
       action: { label: "Add user…", type: "user" }, page: "/settings?tab=users",
     },
     {
-      title: "Notifications", isDone: useHasItems("/alarm-targets"), why: "Nobody is told of an alarm yet.",
+      title: "Notifications", isDone: hasTarget && !isFailing, why: isFailing ? "A target does not accept its messages." : "Nobody is told of an alarm yet.",
       action: { label: "Add notifications…", type: "target" }, page: "/settings",
     },
     {

@@ -6,7 +6,7 @@ import { networksField, replacements } from "../actions/site-restore.js";
 import { type Action, ActionButtons } from "../shared/action.js";
 import { useList } from "../shared/answer.js";
 import { type ObjectPath, type Refused, allPages } from "../shared/api.js";
-import { type Field, openDialog } from "../shared/dialog.js";
+import { type Field, openDialog, warn } from "../shared/dialog.js";
 import { bytes, time } from "../shared/format.js";
 import { Icon } from "../shared/icons.js";
 import { State, Text } from "../shared/parts.js";
@@ -14,7 +14,7 @@ import { go } from "../shared/place.js";
 import { nameOfVm, permittedFields } from "../shared/rights.js";
 import { all, lastTaskEnd, may } from "../shared/store.js";
 import { Table } from "../shared/table.js";
-import type { Backup, BackupTarget } from "../shared/types.js";
+import type { Backup, BackupTarget, Task } from "../shared/types.js";
 import { filesLink } from "./backup-files.js";
 
 const shortId = (backup: Backup) => backup.id.slice(0, 8);
@@ -47,7 +47,10 @@ const backupActions: Action<Listed>[] = [
         ],
         verb: "Restore",
         request: (values) => ["POST", `${backupPath(backup)}/restore`, { ...withNumbers(values, "copies"), networks: replacements(values.networks as string[] | undefined) }],
-        done: (_, values) => `Restoring as ${values.name}`,
+        done: ({ warnings }: Task, values) => {
+          warn(warnings);
+          return `Restoring as ${values.name}`;
+        },
       }),
   },
   {
@@ -60,7 +63,7 @@ const backupActions: Action<Listed>[] = [
     fits: (backup) => backup.type !== "image",
     run: (backup) =>
       openDialog({
-        title: `Overwrite ${backup.name_reused ? "the VM that was once named " : ""}${backup.name}?`, about: `${describe(backup)} is restored. The disks must not be in use.`,
+        title: `Overwrite ${backup.name_reused ? `the ${noun(backup.type)} that was once named ` : ""}${backup.name}?`, about: `${describe(backup)} is restored. The disks must not be in use.`,
         fields: permittedFields("POST /backup-targets/{target}/backups/{backup}/restore", [...(backup.type === "vm" ? [diskField] : []), overwrittenField, lossField, forceField]),
         verb: "Overwrite",
         request: (values) => ["POST", `${backupPath(backup)}/restore`, { ...values, in_place: true }],
@@ -122,7 +125,7 @@ export function StoredBackups({ of }: { of?: Named }) {
       <Table title={of ? undefined : "Backups"} rows={is?.backups ?? []} id={(backup) => `${backup.target} ${backup.id}`} sort="-created" empty={empty}
         act={(backup) => <ActionButtons of={backupActions} it={backup} name={`backup ${shortId(backup)} of ${backup.name}`} />}
         columns={[
-          { title: "Name", by: (backup) => backup.name, show: ({ name, name_reused, warning }) => <>{name}{name_reused && <small class="tag">an earlier VM</small>}{warning && <div><State of="critical">{warning}</State></div>}</> },
+          { title: "Name", by: (backup) => backup.name, show: ({ name, type, name_reused, warning }) => <>{name}{name_reused && <small class="tag">an earlier {noun(type)}</small>}{warning && <div><State of="critical">{warning}</State></div>}</> },
           { title: "Type", by: (backup) => noun(backup.type), wide: true },
           { title: "Created", by: (backup) => backup.sequence, show: (backup) => time(backup.created_ms), right: true },
           { title: "Size", by: (backup) => backup.size, show: (backup) => bytes(backup.size), right: true, wide: true },

@@ -1,6 +1,7 @@
 // The list of VMs, with their load and their backups.
 import { useMemo } from "preact/hooks";
 import { BatchButtons, BatchProgress } from "../actions/vm-batch.js";
+import { pendingChanges } from "../actions/vm-settings.js";
 import { ActionMenu, Creations, SelectedVms } from "../shared/action.js";
 import { bytes, now, roughSpan, time } from "../shared/format.js";
 import { Icon } from "../shared/icons.js";
@@ -15,8 +16,7 @@ const addresses = (vm: Vm) => vm.interfaces.flatMap((one) => one.addresses);
 const tags = (vm: Vm) => vm.tags ?? [];
 
 /** Returns true if some of the VM's settings take effect only at its next start. */
-const hasPendingChanges = (vm: Vm) =>
-  !!(vm.pending_config || vm.upgrade_hardware || vm.disks.some((disk) => disk.pending_bus) || vm.interfaces.some((one) => one.pending_model));
+const hasPendingChanges = (vm: Vm) => !!vm.pending_config || pendingChanges(vm).length > 0;
 
 const PENDING = "Changes take effect at the next start";
 

@@ -1,5 +1,5 @@
 // The detail page of a VM.
-import { pendingText } from "../actions/vm-settings.js";
+import { pendingChanges } from "../actions/vm-settings.js";
 import { restart } from "../actions/vms.js";
 import { ActionButtons, Buttons } from "../shared/action.js";
 import { useAnswer } from "../shared/answer.js";
@@ -26,7 +26,7 @@ const Notices = ({ vm }: { vm: Vm }) => (
     <RestartNotice vm={vm} />
     {vm.migration_target != null && <Notice tone="info">Migrating to {hostName(vm.migration_target)}.</Notice>}
     {vm.changing_cdroms && <Notice tone="info">The change of a CD-ROM is not in effect yet.</Notice>}
-    {vm.pending_config && <Notice tone="info" action={<ActionButtons of={[restart]} it={vm} />}><b>At next start</b> {pendingText(vm, vm.pending_config)}</Notice>}
+    {pendingChanges(vm).length > 0 && <Notice tone="info" action={<ActionButtons of={[restart]} it={vm} />}><b>At next start</b> {pendingChanges(vm).join("; ")}</Notice>}
   </>
 );
 

@@ -2,7 +2,7 @@
 import type { Field } from "./dialog.js";
 import { TAG_FIELDS, type TagRoute } from "./rules.js";
 import { includesRole, may, me, one } from "./store.js";
-import type { Role } from "./types.js";
+import type { Grant, Role } from "./types.js";
 
 export interface Needs<T> {
   role: Role;
@@ -34,3 +34,5 @@ export function ownRoles() {
   const { cluster_role, tag_roles = {} } = me.value ?? {};
   return [cluster_role, ...Object.entries(tag_roles).map(([tag, role]) => roleText({ role, tag }))].filter(Boolean).join(", ");
 }
+
+export const isWholeAdmin = ({ role, tag }: Pick<Grant, "role" | "tag">) => role === "admin" && !tag;

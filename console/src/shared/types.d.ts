@@ -324,7 +324,7 @@ export type DomainPromise = { any_may_fail: boolean; exempt?: string | null; obs
 /** All failure domains of the cluster. */
 export type Domains = { domains: (Domain)[]; plan?: SpreadPlan | null; promise?: DomainPromise | null; };
 
-/** The effects of a change of the failure domains. It is empty unless the cluster spreads over them afterwards. */
+/** The effects of a change of the failure domains. */
 export type DomainsChanged = { losses?: (string)[]; plan?: SpreadPlan | null; };
 
 /** An empty query, request body or success response. */
@@ -367,7 +367,7 @@ export type FreezeVm = { seconds?: number; };
 export type Frozen = { file_systems: number; };
 
 /** A role for a local user, or for a user or group of a login provider. */
-export type Grant = { created_by?: string | null; created_ms: number; group?: string | null; id: number; provider?: string | null; revision?: string; role: Role; tag?: string | null; user?: string | null; };
+export type Grant = { created_by?: string | null; created_ms: number; group?: string | null; id: number; is_last_admin?: boolean; provider?: string | null; revision?: string; role: Role; tag?: string | null; user?: string | null; };
 
 /** A page of a list. */
 export type GrantList = { items: (Grant)[]; next?: string | null; revision: number; total: number; };
@@ -796,7 +796,7 @@ export type SiteStep = "restore" | "restoring" | "exists" | "differs" | "excepte
 export type Smart = { celsius?: number | null; model: string; outdated: boolean; serial: string; warnings: (string)[]; wear_percent?: number | null; };
 
 /** A read-only state of a volume, or of all disks of a virtual machine at one instant. */
-export type Snapshot = { clones: (string)[]; created_ms: number; description?: string | null; detached: (string)[]; doubtful: boolean; frozen: boolean; kind: SnapshotKind; missing: (string)[]; name: string; reads_origin: boolean; usage?: SpaceUsage | null; volumes: (string)[]; };
+export type Snapshot = { added?: (string)[]; clones: (string)[]; created_ms: number; description?: string | null; detached: (string)[]; doubtful: boolean; frozen: boolean; kind: SnapshotKind; missing: (string)[]; name: string; reads_origin: boolean; usage?: SpaceUsage | null; volumes: (string)[]; };
 
 /** The reason why a snapshot was taken. - `manual`: Somebody asked for the snapshot. It stays until somebody deletes it. - `scheduled`: A schedule took the snapshot. Its retention, or a lack of space, deletes it. - `rollback`: The snapshot holds the state that a rollback replaced. - `backup`: The snapshot holds the content of the last backup, so that the next one reads only the changes. */
 export type SnapshotKind = "manual" | "scheduled" | "rollback" | "backup";
@@ -975,7 +975,7 @@ export type VmBatch = { active: (string)[]; cancelled: number; done: number; fai
 export type VmCloudInit = { gateway?: string | null; has_password: boolean; instance_id?: string | null; ip?: string | null; name_servers?: (string)[]; password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; user_data_kind?: UserDataKind | null; user_data_sha256?: string | null; volume?: string | null; };
 
 /** A disk of a virtual machine. */
-export type VmDisk = { attaching: boolean; bandwidth_limit?: number | null; bus: DiskBus; cloud_init?: boolean; copies?: number; deleting?: boolean; detaching: boolean; iops_limit?: number | null; outlives_vm: boolean; pending_bus?: DiskBus | null; pending_limits?: boolean; pool?: string; read_only: boolean; serial?: string | null; size: number; volume: string; };
+export type VmDisk = { attaching: boolean; bandwidth_limit?: number | null; bus: DiskBus; cloud_init?: boolean; copies?: number; deleting?: boolean; detaching: boolean; iops_limit?: number | null; outlives_vm: boolean; pending_boot?: boolean; pending_bus?: DiskBus | null; pending_limits?: boolean; pool?: string; read_only: boolean; serial?: string | null; size: number; volume: string; };
 
 /** Details of how a virtual machine stopped. */
 export type VmEnded = { at_ms: number; cause: string; host: number; host_name: string; reason: string; };

@@ -3,7 +3,7 @@
 
 use crate::HostIndex;
 use crate::migration::PlannedMigration;
-use crate::outage::{has_majority_without, responding_voters};
+use crate::outage::Outage;
 use crate::promise::{hosts_without_domain, working_domains};
 use crate::vms::is_held_by_disarming;
 use crate::waiting::keeps_room;
@@ -30,6 +30,13 @@ impl FailureUnit<'_> {
                 let named = map.members().filter(|host| host.failure_domain.as_deref() == Some(name));
                 named.chain(hosts_without_domain(map)).map(|host| host.id).collect()
             }
+        }
+    }
+
+    fn noun(self) -> &'static str {
+        match self {
+            Self::Host(_) => "host",
+            Self::Domain(_) => "domain",
         }
     }
 
@@ -69,7 +76,10 @@ pub fn predict_failover(
         hosts.refuges.plan(map, domain);
     }
     let vms = vms_by_host(&hosts).remove(&host).unwrap_or_default();
-    restart(hosts.without(&[host]), vms, Outage::of(map, voters, host), clock).map(planned).collect()
+    let outage = Outage::of(map, voters, &[host]);
+    restart(hosts.without(&[host]), vms, Some((FailureUnit::Host(host), outage)), clock)
+        .map(planned)
+        .collect()
 }
 
 /// The predicted effects of a failure domain's loss.
@@ -90,76 +100,40 @@ pub fn predict_domain_loss(
     clock: UnixSeconds,
 ) -> DomainLoss {
     let failed = FailureUnit::Domain(domain).hosts(map);
-    let keeps_majority = 2 * responding_voters(map, voters, &failed) > voters.len();
-    let stopped = map.volumes_stopped_by(&failed);
-    let outage =
-        Outage { extent: Extent::Domain, lacks_majority: !keeps_majority, lost_volumes: stopped.clone() };
+    let outage = Outage::of(map, voters, &failed);
 
     let hosts = HostIndex::with_waiting_placed(map);
     let vms = vms_on(&vms_by_host(&hosts), &failed);
-    let vms = restart(hosts.without(&failed), vms, outage, clock).map(planned).collect();
-    DomainLoss { hosts: failed, keeps_majority, stopped, vms }
+    let failure = Some((FailureUnit::Domain(domain), outage.clone()));
+    let vms = restart(hosts.without(&failed), vms, failure, clock).map(planned).collect();
+    DomainLoss { hosts: failed, keeps_majority: !outage.lacks_majority, stopped: outage.stopped, vms }
 }
 
-/// The effects of a failure, apart from the loss of capacity.
-#[derive(Default)]
-struct Outage {
-    extent: Extent,
-    lacks_majority: bool,
-    /// The volumes with data that the other hosts cannot serve.
-    lost_volumes: BTreeSet<VolumeId>,
-}
+/// What has failed, and what stops with it. `None` examines only the capacity.
+type Failure<'a> = Option<(FailureUnit<'a>, Outage)>;
 
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Extent {
-    /// Only the capacity is examined.
-    #[default]
-    Capacity,
-    Host,
-    Domain,
-}
-
-impl Outage {
-    fn of(map: &ClusterMap, voters: &[HostId], host: HostId) -> Self {
-        let only_here =
-            map.segments.on_host(host).filter(|info| info.active.set.iter().all(|copy| copy.host == host));
-        Self {
-            extent: Extent::Host,
-            lacks_majority: !has_majority_without(map, voters, host),
-            lost_volumes: only_here.map(|info| info.key.segment.volume).collect(),
-        }
+/// Returns the reason why the scheduler would not start the VM, whatever room the other hosts have.
+fn obstacle_to_start(failure: &Failure, hosts: &HostIndex, vm: &Vm, clock: UnixSeconds) -> Option<String> {
+    let (unit, outage) = failure.as_ref()?;
+    if outage.lacks_majority {
+        return Some(format!("the control plane would have no majority without this {}", unit.noun()));
+    }
+    if is_held_by_disarming(hosts.map, vm, clock) {
+        return Some("high availability is disarmed; `holdfast ha arm` ends that".into());
     }
 
-    /// Returns the reason why the VM would not restart, whatever room the other hosts have.
-    fn obstacle(&self, hosts: &HostIndex, vm: &Vm, clock: UnixSeconds) -> Option<String> {
-        let is_lost = |volume| self.lost_volumes.contains(&volume);
-        let why = match self.extent {
-            Extent::Capacity => return None,
-            Extent::Host if self.lacks_majority => {
-                "the control plane would have no majority without this host"
-            }
-            Extent::Domain if self.lacks_majority => {
-                "the control plane would have no majority without this domain"
-            }
-            Extent::Host | Extent::Domain if is_held_by_disarming(hosts.map, vm, clock) => {
-                "high availability is disarmed; `holdfast ha arm` ends that"
-            }
-            Extent::Host if needed_volumes(hosts.map, vm).any(is_lost) => {
-                "this host has the only copy of some of its data"
-            }
-            Extent::Domain if needed_volumes(hosts.map, vm).any(is_lost) => {
-                "some of its data has too few current copies outside this domain"
-            }
-            Extent::Host | Extent::Domain => {
-                let host = hosts.source_of(vm).filter(|_| hosts.pinned_host(vm).is_none())?;
-                return needs_confirmation(hosts.map, host, vm).then(|| {
-                    let name = hosts.map.host_name(host);
-                    format!("its guest may keep running, so it waits for `holdfast host confirm-off {name}`")
-                });
-            }
-        };
-        Some(why.into())
-    }
+    let host = hosts.source_of(vm).filter(|_| hosts.pinned_host(vm).is_none())?;
+    needs_confirmation(hosts.map, host, vm).then(|| {
+        let name = hosts.map.host_name(host);
+        format!("its guest may keep running, so it waits for `holdfast host confirm-off {name}`")
+    })
+}
+
+/// Returns the reason why a new process of the VM would wait for its disks.
+fn obstacle_to_run(failure: &Failure, map: &ClusterMap, vm: &Vm) -> Option<String> {
+    let (unit, outage) = failure.as_ref()?;
+    let is_stopped = needed_volumes(map, vm).any(|volume| outage.stopped.contains(&volume));
+    is_stopped.then(|| format!("some of its data has too few current copies outside this {}", unit.noun()))
 }
 
 /// Returns the VM's disks and CD-ROMs, and the volumes from which they inherit blocks.
@@ -179,7 +153,8 @@ pub fn unprotected_vms(
     let hosts = with_kept_room(map);
     let running = vms_by_host(&hosts).into_iter().filter(|(host, _)| is_running(map, *host));
     let left_by = |(host, vms)| {
-        let restarts = restart(hosts.without(&[host]), vms, Outage::of(map, voters, host), clock);
+        let failure = Some((FailureUnit::Host(host), Outage::of(map, voters, &[host])));
+        let restarts = restart(hosts.without(&[host]), vms, failure, clock);
         restarts.filter(is_left_behind).map(move |left| (host, planned(left)))
     };
     running.flat_map(left_by).collect()
@@ -219,7 +194,7 @@ pub(crate) fn stranded_vms<'a>(
     units.into_iter().flat_map(move |unit| {
         let failed = unit.hosts(map);
         let rest = core::cell::LazyCell::new(|| hosts.without(&failed));
-        let restarts = restart(hosts.without(&failed), vms_on(&by_host, &failed), Outage::default(), clock);
+        let restarts = restart(hosts.without(&failed), vms_on(&by_host, &failed), None, clock);
         let stranded = restarts.filter(is_left_behind).map(|left| {
             let is_banned = !map.rules.is_empty() && rest.is_banned_everywhere(left.0);
             Stranded { unit, vm: planned(left), is_banned }
@@ -262,16 +237,21 @@ type Restart<'a> = (&'a Vm, Result<HostId, String>, Option<&'a str>);
 fn restart<'a>(
     mut hosts: HostIndex<'a>,
     mut vms: Vec<&'a Vm>,
-    outage: Outage,
+    failure: Failure<'a>,
     clock: UnixSeconds,
 ) -> impl Iterator<Item = Restart<'a>> {
     vms.sort_by_cached_key(|vm| hosts.start_rank(vm));
     vms.into_iter().map(move |vm| {
-        if let Some(why) = outage.obstacle(&hosts, vm, clock) {
+        if let Some(why) = obstacle_to_start(&failure, &hosts, vm, clock) {
             return (vm, Err(why), None);
         }
+
+        // A VM whose disks wait takes its room all the same.
         let to = hosts.place(vm, clock).inspect(|host| hosts.start(vm, *host));
         let to = to.or_else(|reason| hosts.keep_room(vm, reason));
+        if let Some(why) = obstacle_to_run(&failure, hosts.map, vm) {
+            return (vm, Err(why), None);
+        }
         let breaks = to.as_ref().ok().and_then(|to| hosts.wishes(vm).broken_at(*to));
         (vm, to.map_err(|reason| reason.describe(hosts.map)), breaks)
     })

@@ -16,6 +16,7 @@ mod candidacy;
 mod decision;
 pub mod delegation;
 mod disks;
+pub mod divergence;
 pub mod fit;
 pub mod ha;
 mod hearing;

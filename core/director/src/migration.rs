@@ -351,8 +351,13 @@ pub struct PlannedMigration {
 }
 
 /// Plans the evacuation of a host. Also serves as a dry run before the host enters maintenance.
+///
+/// The VMs of the other hosts in maintenance compete for the same room, as they do in the real evacuation.
 pub fn evacuation(map: &ClusterMap, host: HostId) -> Vec<PlannedMigration> {
-    evacuate(map, &[host])
+    let sources = Vec::from_iter(map.in_maintenance().filter(|other| *other != host).chain([host]));
+    let mut planned = evacuate(map, &sources);
+    planned.retain(|it| map.vms[&it.vm].run.is_some_and(|run| run.host == host));
+    planned
 }
 
 /// Returns the VMs that the evacuation of a host has given up, because their migrations keep failing.

@@ -1,25 +1,52 @@
-//! Predicts what a host's absence means for the control plane and for the volumes.
+//! Predicts what the absence of hosts means for the control plane and for the volumes.
 
-use alloc::borrow::Cow;
+use crate::promise::MAX_NAMED;
 use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::vec::Vec;
-use holdfast_cluster::{ClusterMap, Command, HostCommand, HostFault, apply};
-use holdfast_types::{HostId, VolumeId, seal_quorum};
+use holdfast_cluster::{ClusterMap, HostFault};
+use holdfast_types::text::name_some;
+use holdfast_types::{HostId, VolumeId};
 
-/// Returns the running hosts other than `host` that are in maintenance. Their operators may switch them off at any moment.
-pub fn others_in_maintenance(map: &ClusterMap, host: HostId) -> Vec<HostId> {
-    map.in_maintenance().filter(|other| *other != host && map.is_responsive(*other)).collect()
+/// What stops while some hosts are away.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outage {
+    pub lacks_majority: bool,
+    /// The volumes whose I/O waits.
+    pub stopped: BTreeSet<VolumeId>,
 }
 
-/// Returns the map in which the leader has marked `hosts` as down.
-pub fn with_hosts_down<'a>(map: &'a ClusterMap, hosts: &[HostId]) -> Cow<'a, ClusterMap> {
-    let mut after = Cow::Borrowed(map);
-    for host in hosts.iter().filter_map(|id| map.hosts.get(id)) {
-        let down = HostCommand::Down { host: host.id, incarnation: host.incarnation };
-        // The command was derived from this map, so it cannot fail.
-        let _ = apply(after.to_mut(), Command::Host(down));
+impl Outage {
+    /// Returns the effects of the absence of `hosts`, in addition to those that are away now.
+    pub fn of(map: &ClusterMap, voters: &[HostId], hosts: &[HostId]) -> Self {
+        Self {
+            lacks_majority: 2 * responding_voters(map, voters, hosts) <= voters.len(),
+            stopped: map.volumes_stopped_by(hosts),
+        }
     }
-    after
+
+    /// Returns the effects of switching off `host`. The other hosts in maintenance count as off.
+    pub fn of_planned_stop(map: &ClusterMap, voters: &[HostId], host: HostId) -> Self {
+        let resting = others_in_maintenance(map, host);
+        let mut outage = Self::of(map, voters, &[&resting[..], &[host]].concat());
+        if !resting.is_empty() {
+            // Keeping this host on does not help a volume that has no copy here.
+            outage.stopped.retain(|volume| map.segments.hosts_of_volume(*volume).any(|it| it == host));
+        }
+        outage
+    }
+
+    /// Names the other hosts in maintenance, if they make this planned stop of `host` worse.
+    pub fn blame_on_maintenance(&self, map: &ClusterMap, voters: &[HostId], host: HostId) -> Option<String> {
+        let resting = others_in_maintenance(map, host);
+        let is_worse = !resting.is_empty() && *self != Self::of(map, voters, &[host]);
+        is_worse.then(|| name_some(resting.iter().map(|other| map.host_name(*other)), MAX_NAMED))
+    }
+}
+
+/// Returns the running hosts other than `host` that are in maintenance. Their operators may switch them off at any moment.
+fn others_in_maintenance(map: &ClusterMap, host: HostId) -> Vec<HostId> {
+    map.in_maintenance().filter(|other| *other != host && map.is_responsive(*other)).collect()
 }
 
 /// Returns true if more than half of the `voters` would still respond and write without `host`.
@@ -40,28 +67,4 @@ pub(crate) fn responding_voters(map: &ClusterMap, voters: &[HostId], failed: &[H
             .is_some_and(|n| n.state.is_responsive() && n.service.fault != Some(HostFault::CannotWrite))
     };
     voters.iter().filter(|voter| !failed.contains(voter)).filter(responds).count()
-}
-
-/// Returns the volumes whose I/O waits, and which have a copy on `host` that cannot be reached.
-pub fn volumes_waiting_for(map: &ClusterMap, host: HostId) -> BTreeSet<VolumeId> {
-    let waiting = map.segments.on_host(host).filter(|info| {
-        let set = &info.active.set;
-        let needed = seal_quorum(set.len()).max(info.min_copies.into());
-        set.iter().filter(|copy| map.reachable(copy)).count() < needed
-            && info.members.iter().any(|copy| copy.host == host && !map.reachable(copy))
-    });
-    waiting.map(|info| info.key.segment.volume).collect()
-}
-
-/// Returns the volumes whose I/O would wait for as long as `host` is stopped.
-///
-/// A segment continues if its other in-sync copies can activate a smaller set, and are enough for writes.
-/// Two copies therefore continue on one, although they lose their write quorum.
-pub fn volumes_blocked_without(map: &ClusterMap, host: HostId) -> BTreeSet<VolumeId> {
-    let blocked = map.segments.on_host(host).filter(|info| {
-        let reachable = || info.active.set.iter().filter(|copy| map.reachable(copy));
-        let needed = seal_quorum(info.active.set.len()).max(info.min_copies.into());
-        reachable().any(|copy| copy.host == host) && reachable().count() <= needed
-    });
-    blocked.map(|info| info.key.segment.volume).collect()
 }

@@ -6,7 +6,7 @@ use crate::promise::{MAX_NAMED, single_copy_volumes, unspreadable_advice, volume
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::{format, vec, vec::Vec};
-use holdfast_cluster::{ClusterMap, FULL_FRACTION, misplaced_copies};
+use holdfast_cluster::{ClusterMap, misplaced_copies};
 use holdfast_types::text::name_some;
 use holdfast_types::{Size, VolumeId};
 
@@ -68,7 +68,7 @@ impl SpreadPlan {
             hosts.insert(disk.host);
             if !disk.is_evacuating && map.intact(&disk.copy()) {
                 *room +=
-                    (disk.free + held.get(&disk.id).unwrap_or(&0)).saturating_sub(disk.size / FULL_FRACTION);
+                    (disk.free + held.get(&disk.id).unwrap_or(&0)).saturating_sub(disk.reserve_for_guests());
             }
         }
 

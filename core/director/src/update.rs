@@ -13,7 +13,7 @@
 use crate::HostIndex;
 use crate::migration::{evacuation, stranded_on};
 use crate::moves::hold;
-use crate::outage::{has_majority_without, volumes_blocked_without};
+use crate::outage::{Outage, has_majority_without};
 use crate::vms::{PendingReason, VmScheduler};
 use alloc::collections::BTreeSet;
 use alloc::{format, string::String, vec::Vec};
@@ -35,6 +35,7 @@ const WORK_SECONDS: u64 = 6 * 3600;
 const STABLE_FOR: Duration = Duration::from_secs(10);
 /// Minimum time between two updates of the reason for a wait, because each update changes the map.
 const REASON_INTERVAL: Duration = Duration::from_secs(5);
+const NO_MAJORITY: &str = "the control plane has no majority without it";
 
 /// The reason why an update cannot take its next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -297,8 +298,8 @@ impl UpdateFacts<'_> {
         self.check_health(host)?;
         // A cluster with fewer than three voters loses its majority in any restart. Its clients just wait for the restart.
         let must_keep_majority = self.voters.len() > 2 && !self.map.update.terms.allows_downtime;
-        if let Some(loss) = self.majority_loss(host).filter(|_| must_keep_majority) {
-            return Err(Delay::Obstacle(loss));
+        if must_keep_majority && !has_majority_without(self.map, self.voters, host) {
+            return Err(Delay::Obstacle(NO_MAJORITY.into()));
         }
         if self.map.unsettled_segments().any(|info| info.active.epoch != info.granted.epoch) {
             return Err(Delay::Work("segments are changing their owners or copies".into()));
@@ -350,11 +351,6 @@ impl UpdateFacts<'_> {
             .and(Err(Delay::Work(format!("virtual machine {} has not returned", vm.name))))
     }
 
-    fn majority_loss(&self, host: HostId) -> Option<String> {
-        (!has_majority_without(self.map, self.voters, host))
-            .then(|| "the control plane has no majority without it".into())
-    }
-
     /// Describes everything that a reboot of the host would interrupt in spite of an evacuation.
     pub fn downtime(&self, host: HostId) -> Vec<String> {
         let list = |what: &str, volumes: BTreeSet<VolumeId>| {
@@ -362,9 +358,12 @@ impl UpdateFacts<'_> {
             (!volumes.is_empty()).then(|| format!("{what} ({names})"))
         };
         let cut_off = self.clients.iter().flatten().copied().filter(|it| !self.has_other_paths(host, *it));
+        let outage = Outage::of_planned_stop(self.map, self.voters, host);
+        let resting = outage.blame_on_maintenance(self.map, self.voters, host);
         let of_storage = [
-            self.majority_loss(host),
-            list("volumes have too few copies on other hosts", volumes_blocked_without(self.map, host)),
+            outage.lacks_majority.then(|| NO_MAJORITY.into()),
+            list("volumes have too few copies on other hosts", outage.stopped),
+            resting.map(|names| format!("hosts in maintenance count as switched off ({names})")),
             list("iSCSI or NBD clients have no other path to their volumes", cut_off.collect()),
         ];
         let of_vms = evacuation(self.map, host)

@@ -23,7 +23,7 @@ use holdfast_types::{HostId, Packets};
 
 /// Time for which a host may be stopped on request, or away in maintenance, before somebody is told.
 const PLANNED_STOP_SECONDS: u64 = 15 * 60;
-const MAINTENANCE_SECONDS: u64 = 4 * 3600;
+pub(crate) const MAINTENANCE_SECONDS: u64 = 4 * 3600;
 
 /// Returns the overall health that follows from `problems`. It is never `Healthy` beside a critical one.
 pub fn health(problems: &[Problem]) -> Health {
@@ -185,6 +185,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
 
     crate::domain_outage::add(facts, &mut found);
     crate::update::excuse(map, &mut found);
+    crate::maintenance::excuse(facts, &mut found);
     found.extend(crate::update::stopped(map));
     found.extend(crate::update::unconfirmed(map, &facts.format_support));
 
@@ -256,6 +257,9 @@ fn host(map: &ClusterMap, host: &holdfast_cluster::Host) -> Option<Problem> {
     } else if host.capabilities.is_none() && map.disks_of(host.id).next().is_none() {
         problem.advice =
             "start its daemon and read its log, or undo its `join` with `holdfast host rm HOST`".into();
+    } else if matches!(code, Code::HostDown | Code::HostStopped) && map.is_in_maintenance(host.id) {
+        problem.advice =
+            format!("start it when your work is done, and run `holdfast host maintenance off {}`", host.name);
     } else if code == Code::HostDown && host.is_tie_breaker {
         problem.advice = format!(
             "bring back this tie-breaker before you stop another host; it holds no data, so you can also remove it \

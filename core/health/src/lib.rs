@@ -17,6 +17,7 @@ mod find;
 mod first_seen;
 mod guard_problems;
 mod host_problems;
+mod maintenance;
 mod path_problems;
 mod promise_problem;
 mod rebuild;

@@ -196,7 +196,7 @@ pub struct Backup {
     /// the type, the name and the time, unless it is the last backup that this cluster has stored of its object.
     #[serde(default)]
     pub withheld: bool,
-    /// True if another virtual machine has this backup's name now.
+    /// True if another object of this type has the backup's name now.
     #[serde(default)]
     pub name_reused: bool,
     /// The names of the disks. The list is empty if restic has rewritten the snapshot.

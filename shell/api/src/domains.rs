@@ -143,10 +143,10 @@ pub struct ChangeDomains {
     pub spread: bool,
 }
 
-/// The effects of a change of the failure domains. It is empty unless the cluster spreads over them afterwards.
+/// The effects of a change of the failure domains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DomainsChanged {
-    /// The moves that follow.
+    /// The moves that follow; absent unless the cluster spreads over its domains afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<SpreadPlan>,
     /// Sentences on the cost of the change, for the question before it.

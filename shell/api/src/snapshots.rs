@@ -67,6 +67,9 @@ pub struct Snapshot {
     /// The disks that the virtual machine had, and whose part of the snapshot was deleted. A volume that no longer exists
     /// is given as `~ID`.
     pub missing: Vec<String>,
+    /// The disks that the virtual machine got after the snapshot. A rollback leaves them as they are.
+    #[serde(default)]
+    pub added: Vec<String>,
     /// True if the guest's file systems were frozen. Otherwise they are as after a power cut.
     pub frozen: bool,
     /// True after a salvage or a recovery of the cluster. Parts of the snapshot may be from another instant.

@@ -63,8 +63,8 @@ pub struct Task {
     /// has made or worked on, if there is one. A volume check adds the fields of a `CheckReport`, a backup those of a
     /// `BackupReport`, and a verification those of a `VerifyReport`.
     pub result: Option<serde_json::Value>,
-    /// Sentences that name the restarts which the request leaves without a host. Only the answer to the creation or the
-    /// rollback of a virtual machine has any.
+    /// Sentences on side effects of the request, such as the settings that a copy does not get. Only the answer that begins
+    /// the task has any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// IDs of the tasks that migrate the other virtual machines of a group. Each can fail by itself. Only the answer to a

@@ -83,6 +83,9 @@ pub struct Grant {
     pub role: Role,
     /// The tag of the VMs to which the role is limited; null for the whole cluster.
     pub tag: Option<String>,
+    /// True if no other grant makes a user or a group an admin of the whole cluster.
+    #[serde(default)]
+    pub is_last_admin: bool,
     /// Creation time.
     pub created_ms: u64,
     /// The creator's name in events; null if it is unknown.

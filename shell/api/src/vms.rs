@@ -154,6 +154,9 @@ pub struct VmDisk {
     pub settings: ShownDiskSettings,
     /// The bus after the next start, if it differs.
     pub pending_bus: Option<DiskBus>,
+    /// True if the guest boots from this disk after the next start, and has booted from another one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pending_boot: bool,
     /// True if the running guest does not have the disk yet.
     pub attaching: bool,
     /// True if removal is pending. The disk is detached when the guest releases it or stops.
@@ -169,6 +172,11 @@ pub struct VmDisk {
 }
 
 impl VmDisk {
+    /// Returns the words that follow the disk's description while [`Self::pending_boot`] holds.
+    pub fn pending_boot_text(&self) -> &'static str {
+        if self.pending_boot { ", boots first from the next start" } else { "" }
+    }
+
     /// Describes the limits, such as `at most 500 IOPS`. Returns `None` if the disk has none, and none is being removed.
     pub fn limits_text(&self) -> Option<String> {
         let limits = self.settings.limits_text();

@@ -2,11 +2,12 @@
 
 use super::Repository;
 use super::store::{owner, vm_history, vm_owner};
+use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, backups as api};
 use holdfast_backup_core::{Backup, Error};
 use holdfast_cluster::{ClusterMap, Subject};
 use holdfast_host::tasks::worker;
-use holdfast_types::VmId;
+use holdfast_types::{VmId, VolumeId};
 use holdfast_worker::Operation;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -50,6 +51,44 @@ fn follow_renames(map: &ClusterMap, target: &str, listed: &mut [Backup]) {
     }
 }
 
+/// Finds the objects that have the names of backups now.
+struct Namesakes<'a> {
+    map: &'a ClusterMap,
+    vms: BTreeMap<&'a str, u128>,
+    volumes: BTreeMap<&'a str, VolumeId>,
+    /// The identities of the volumes whose backups the disks of restored VMs continue.
+    restored_disks: BTreeMap<&'a VolumeId, &'a String>,
+}
+
+impl<'a> Namesakes<'a> {
+    fn new(map: &'a ClusterMap) -> Self {
+        let listed = map.volumes.values().filter(|volume| !volume.is_hidden());
+        Self {
+            map,
+            vms: map.vms.values().map(|vm| (vm.name.as_str(), vm.history)).collect(),
+            volumes: listed.map(|volume| (volume.name.as_str(), volume.id)).collect(),
+            restored_disks: map.vms.values().flat_map(|vm| &vm.restored_disks).collect(),
+        }
+    }
+
+    /// Returns true if `name` belongs to another object than the one whose backups have the owner `of`.
+    fn has_other(&self, subject_type: SubjectType, name: &str, of: &str) -> bool {
+        match subject_type {
+            SubjectType::Vm => vm_history(of).zip(self.vms.get(name)).is_some_and(|(then, now)| then != *now),
+            SubjectType::Volume => self.volumes.get(name).is_some_and(|id| {
+                let identity = of.split_once('.').map(|(_, identity)| identity);
+                owner(self.map, Subject::Volume(*id)) != of
+                    && self.restored_disks.get(id).map(|it| it.as_str()) != identity
+            }),
+            SubjectType::Image => self
+                .map
+                .images
+                .get(name)
+                .is_some_and(|image| owner(self.map, Subject::Image(image.volume)) != of),
+        }
+    }
+}
+
 impl Repository<'_> {
     /// Returns all backups for an API client, including the withheld ones. Each comes with its VM, if that exists
     /// or is in the bin.
@@ -57,19 +96,15 @@ impl Repository<'_> {
         let Listing { mut readable, withheld } = self.ask(Operation::ListReadable).await?;
         let map = self.shared.map();
         follow_renames(&map, self.name, &mut readable);
-        let histories = BTreeMap::from_iter(map.vms.values().map(|vm| (&vm.name, vm.history)));
-        let show = |backup: Backup| api::Backup {
-            name_reused: vm_history(&backup.owner)
-                .zip(histories.get(&backup.name))
-                .is_some_and(|(then, now)| then != *now),
-            ..self.show(backup)
-        };
+        let namesakes = Namesakes::new(&map);
         let mut vms = BTreeMap::new();
         vms.extend(map.deleted_and_live_vms().map(|vm| (vm_owner(&map, vm.history), vm.id)));
         let adopted_owner = super::site::adoption::adopted_owners(&map, self.name);
         let with_vm = |backup: Backup| {
-            let vm = vms.get(adopted_owner(&backup).as_ref().unwrap_or(&backup.owner)).copied();
-            (show(backup), vm)
+            let owner = adopted_owner(&backup).unwrap_or_else(|| backup.owner.clone());
+            let shown = self.show(backup);
+            let name_reused = namesakes.has_other(shown.subject_type, &shown.name, &owner);
+            (api::Backup { name_reused, ..shown }, vms.get(&owner).copied())
         };
         let withheld = withheld.into_iter().map(|(id, error)| self.show_withheld(id, &error));
         Ok(withheld.chain(readable.into_iter().map(with_vm)).collect())

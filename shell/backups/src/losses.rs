@@ -4,12 +4,18 @@ use super::listing::Listing;
 use super::store::{histories, owner};
 use super::{Repository, VM_OWNER};
 use holdfast_api::{ApiError, ErrorKind};
+use holdfast_backup_core::Backup;
 use holdfast_cluster::ClusterMap;
-use holdfast_director::backup_losses::{Comparison, Owner, describe, restored_subject, targets_to_count};
+use holdfast_director::backup_losses::{
+    Comparison, History, Owner, describe, restored_subject, targets_to_count,
+};
 use holdfast_host::{Shared, unix_seconds};
 use holdfast_worker::Operation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The backups of each owner.
+pub(crate) type Histories<'a> = BTreeMap<&'a String, History<&'a Backup>>;
 
 /// Returns a sentence for everything that the change from `before` to `after` deletes or leaves out.
 ///
@@ -55,8 +61,19 @@ pub async fn check_restore(
     after: &ClusterMap,
     target: &str,
 ) -> Result<(), ApiError> {
+    let listed = list_if_retained(shared, before, after, target).await?;
+    check_retention(before, after, target, &histories(&listed))
+}
+
+/// Works like [`check_restore`], for the backups of `target` that are listed already.
+pub(crate) fn check_retention(
+    before: &ClusterMap,
+    after: &ClusterMap,
+    target: &str,
+    histories: &Histories<'_>,
+) -> Result<(), ApiError> {
     let hint = "let its policies keep more, restore it with `new_identity`, or use `force` to accept this";
-    let loss = loss_by_restore(shared, before, after, target).await?;
+    let loss = loss_by_restore(before, after, target, histories);
     loss.map_or(Ok(()), |what| Err(ApiError::new(ErrorKind::Conflict, what).hint(hint)))
 }
 
@@ -66,7 +83,10 @@ pub async fn check_bin_restore(
     before: &ClusterMap,
     after: &ClusterMap,
 ) -> Result<(), ApiError> {
-    let each = after.backup_targets.keys().map(|target| loss_by_restore(shared, before, after, target));
+    let each = after.backup_targets.keys().map(|target| async move {
+        let listed = list_if_retained(shared, before, after, target).await?;
+        Ok(loss_by_restore(before, after, target, &histories(&listed)))
+    });
     let counted =
         futures::future::try_join_all(each).await.map_err(|ApiError { kind, message, .. }| {
             let kind = if kind == ErrorKind::Unfinished { kind } else { ErrorKind::Refused };
@@ -81,17 +101,29 @@ pub async fn check_bin_restore(
     losses.map_or(Ok(()), |what| Err(ApiError::new(ErrorKind::Conflict, what).hint(hint)))
 }
 
-async fn loss_by_restore(
+fn loss_by_restore(
+    before: &ClusterMap,
+    after: &ClusterMap,
+    target: &str,
+    histories: &Histories<'_>,
+) -> Option<String> {
+    let subject = restored_subject(before, after, target)?;
+    let history = histories.get(&owner(after, subject))?;
+    Comparison { before, after, target, now: unix_seconds() }.restored(subject, history)
+}
+
+/// Lists the backups of `target` only if retention applies to the object that a change restores.
+async fn list_if_retained(
     shared: &Arc<Shared>,
     before: &ClusterMap,
     after: &ClusterMap,
     target: &str,
-) -> Result<Option<String>, ApiError> {
-    let Some(subject) = restored_subject(before, after, target) else { return Ok(None) };
-    // A file that the target withholds must not prevent the restore of another backup.
-    let listed = list(shared, after, target).await?.readable;
-    let history = histories(&listed).remove(&owner(after, subject)).unwrap_or_default();
-    Ok(Comparison { before, after, target, now: unix_seconds() }.restored(subject, &history))
+) -> Result<Vec<Backup>, ApiError> {
+    match restored_subject(before, after, target) {
+        // A file that the target withholds must not prevent the restore of another backup.
+        Some(_) => Ok(list(shared, after, target).await?.readable),
+        None => Ok(Vec::new()),
+    }
 }
 
 async fn list(shared: &Arc<Shared>, map: &ClusterMap, target: &str) -> Result<Listing, ApiError> {

@@ -392,6 +392,8 @@ fn row(b: backups::Backup) -> [String; 8] {
         show(b.size),
         kind.into(),
         b.target,
-        b.warning.or(b.name_reused.then(|| "another VM has this name now".into())).unwrap_or_default(),
+        b.warning
+            .or(b.name_reused.then(|| format!("another {} has this name now", b.subject_type.object_type())))
+            .unwrap_or_default(),
     ]
 }

@@ -113,10 +113,11 @@ pub fn report(context: &Context, done: &DomainsChanged, dry_run: bool, said: &st
     if dry_run {
         lines.extend(done.losses.iter().map(String::as_str));
         lines.push("Nothing was changed.");
-    } else if let Some(plan) = &done.plan {
-        let warnings = done.losses.iter().filter(|sentence| !plan.sentences.contains(sentence));
-        lines.extend(warnings.map(String::as_str));
-        lines.push("`holdfast domain ls` shows the moves, and whether any one domain may fail.");
+    } else {
+        let is_of_plan = |sentence| done.plan.as_ref().is_some_and(|plan| plan.sentences.contains(sentence));
+        lines.extend(done.losses.iter().filter(|sentence| !is_of_plan(sentence)).map(String::as_str));
+        let pointer = "`holdfast domain ls` shows the moves, and whether any one domain may fail.";
+        lines.extend(done.plan.is_some().then_some(pointer));
     }
     output::done(context.json(), done, &lines.join("\n"))
 }

@@ -107,5 +107,15 @@ fn row(grant: &users::Grant) -> [String; 3] {
 
 fn sentence(grant: &users::Grant) -> String {
     let [id, holder, role] = row(grant);
-    format!("Grant {id} gives {holder} the role {role}.")
+    format!("Grant {id} gives {holder} the role {role}.{}", last_admin_warning(std::slice::from_ref(grant)))
+}
+
+/// Returns the end of the question before these grants are removed.
+pub fn last_admin_warning(grants: &[users::Grant]) -> &'static str {
+    match grants.iter().any(|grant| grant.is_last_admin) {
+        true => {
+            " No admin will be left; only root on a host, or an API token, can then grant that role again."
+        }
+        false => "",
+    }
 }

@@ -129,6 +129,7 @@ impl Image {
                         true => upload::run(&client, request, context.json()).await?,
                         false => client.send(&ADD_IMAGE, (), &request).await?,
                     };
+                    output::warnings(&making.warnings)?;
                     task::follow(&client, making.id, context.json()).await
                 })?;
 

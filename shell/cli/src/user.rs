@@ -140,9 +140,13 @@ impl User {
                 )
             }
 
-            Self::Rm { name } => remove_and_report(context, &format!("User {name} is removed."), || {
-                context.ask(&DELETE_USER, &name)
-            }),
+            Self::Rm { name } => {
+                let grants = context.ask(&USER, &name)?.grants;
+                let asking = context.about(&name, grant::last_admin_warning(&grants).trim_start());
+                remove_and_report(context, &format!("User {name} is removed."), || {
+                    asking.ask(&DELETE_USER, &name)
+                })
+            }
 
             Self::ChangePassword { old_password_file, password_file } => {
                 let old_password = secret(old_password_file, "Current password", "--old-password-file")?;

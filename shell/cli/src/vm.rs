@@ -506,7 +506,7 @@ fn text(vm: &vms::Vm) -> String {
         false => String::new(),
     };
     rows.extend(vm.disks.iter().map(|disk| {
-        let pending = pending_text(disk.pending_bus);
+        let pending = pending_text(disk.pending_bus) + disk.pending_boot_text();
         let limits = disk.limits_text().map(|limits| format!(", {limits}")).unwrap_or_default();
         let deletion = if disk.deleting { ", then deleted" } else { "" };
         let keep = way_back(disk.detaching, format!("disk add {} --volume {}", vm.name, disk.volume));

@@ -190,6 +190,7 @@ impl Blueprint {
             failed_migrations: _,
             detached: _,
             ejecting: _,
+            booted_disk: _,
             insertions: _,
             restored_disks: _,
         } = vm;

@@ -42,6 +42,8 @@ pub fn vm(
             cloud_init: disk.role == holdfast_types::DiskRole::Seed,
             settings: disk.settings().into(),
             pending_bus: disk.pending_bus,
+            pending_boot: vm.spec.disks[0].volume == disk.volume
+                && vm.booted_disk.is_some_and(|it| it != disk.volume),
             detaching: disk.detaching,
             deleting: vm.disk_deletions.contains_key(&disk.volume),
             attaching: !disk.detaching && lacks_disk(disk.slot),

@@ -78,29 +78,46 @@ impl Cluster {
         std::fs::create_dir_all(Path::new(FOLDER).join("commands"))?;
         let mut cluster =
             Self { kernel, daemons: Vec::new(), restarted_at: BTreeMap::new(), invocations: 0, setup };
+        cluster.install_hosts()?;
+        Ok(cluster)
+    }
 
-        for host in cluster.hosts() {
-            cluster.kernel.power_on(host);
+    /// Destroys all that the hosts store, and installs a new cluster on the same hardware.
+    pub fn reinstall(&mut self) -> Result<()> {
+        for host in self.hosts() {
+            self.kernel.power_off(host)?;
+            std::fs::remove_dir_all(data_directory(host))?;
+            if !self.is_tie_breaker(host) {
+                std::fs::remove_file(disk_file(host))?;
+            }
+        }
+        self.daemons.clear();
+        self.install_hosts()
+    }
+
+    fn install_hosts(&mut self) -> Result<()> {
+        for host in self.hosts() {
+            self.kernel.power_on(host);
             let verb =
-                if host == 0 { "init --name sim".into() } else { format!("join {}", cluster.join_token()?) };
+                if host == 0 { "init --name sim".into() } else { format!("join {}", self.join_token()?) };
             let identity = format!("--addr {} --host-name {}", Network::address(host), host_name(host));
-            let role = if cluster.is_tie_breaker(host) {
+            let role = if self.is_tie_breaker(host) {
                 "--tie-breaker".into()
             } else {
                 format!("--disk {}:1G", disk_file(host).display())
             };
-            cluster.run(host, &format!("{verb} {identity} {role}"))?;
+            self.run(host, &format!("{verb} {identity} {role}"))?;
 
             // A data thread that polls would only cost time. The default of `reads` would depend on the real machine.
             let config = data_directory(host).join("holdfast.toml");
             let rest = std::fs::read_to_string(&config)?;
             std::fs::write(&config, format!("busy_poll_us = 0\nreads = \"lease\"\n{rest}"))?;
 
-            let daemon = cluster.spawn_daemon(host)?;
-            cluster.daemons.push(daemon);
-            cluster.wait_until_up(host)?;
+            let daemon = self.spawn_daemon(host)?;
+            self.daemons.push(daemon);
+            self.wait_until_up(host)?;
         }
-        Ok(cluster)
+        Ok(())
     }
 
     fn join_token(&mut self) -> Result<String> {

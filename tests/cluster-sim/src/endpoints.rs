@@ -29,7 +29,7 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
         "DELETE /pools/{pool}", "PUT /pools/{pool}/reclaim", "PATCH /backup-targets/{target}",
         "DELETE /backup-targets/{target}", "DELETE /backup-targets/{target}/backups/{backup}",
     ]),
-    ("They need a second cluster, or an earlier version.", &[
+    ("They need a second cluster, or an earlier version. A script restores a site.", &[
         "POST /backup-targets/{target}/adopt", "POST /backup-targets/{target}/restore", "POST /cluster/upgrade/confirm",
     ]),
     ("The simulated hosts have no bridges, no iSCSI initiators and no remote clients.", &[

@@ -87,3 +87,8 @@ fn a_guest_runs_again_although_its_migration_s_source_hangs_after_the_handover()
 fn maintenance_and_a_failure_go_as_predicted() {
     play("script predictions");
 }
+
+#[test]
+fn a_site_returns_to_the_same_hardware_as_its_dry_run_says() {
+    play("script site-restore");
+}

@@ -88,8 +88,11 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
     until("the policy has run", LIMIT, || scheduled().is_string());
     let first_scheduled = scheduled();
 
+    run("backup create volume:pgdata");
+
     run("vm rm db --now --yes");
     run("volume create pgdata --size 8M");
+    assert!(run("backup ls").contains("another volume has this name now"));
     let in_place = ["backup", "restore", "db", "--disk", "pgdata", "--in-place", "--force"];
     assert!(cluster.refused(1, &in_place).contains("the original of pgdata"));
 
@@ -97,6 +100,24 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
     assert!(run(&format!("backup restore {id}")).contains("policy p"));
     assert!(run("backup policy ls").contains("pgdata-alt"));
     until("the policy replaces its first backup", LIMIT, || scheduled() != first_scheduled);
+
+    // An interrupted restore in place is undone by the command that its alarm names.
+    let path = format!("/v1/backup-targets/default/backups/{id}/restore");
+    cluster.fill("db-3", 0..1, 5);
+    let cancelled = cluster.post(1, &path, &json!({ "in_place": true })).expect("a task");
+    cluster.stop_worker(1, || run("vm snapshot ls db").contains("before-restore-"));
+    run(&format!("task cancel {}", cancelled["id"]));
+    let kept = cluster.json(1, &["vm", "snapshot", "ls", "db"])["items"].take();
+    let kept = kept.as_array().into_iter().flatten().find(|it| it["kind"] == "rollback").expect("a snapshot");
+    let undo = format!("vm rollback db {}", kept["name"].as_str().expect("a name"));
+    cluster.wait_alarm(1, "rollback-unfinished", &format!("holdfast {undo}"));
+    run("vm disk add db --size 8M --volume later");
+    assert_eq!(
+        cluster.json(1, &["vm", "snapshot", "show", "db", kept["name"].as_str().unwrap()])["added"],
+        json!(["later"])
+    );
+    run(&format!("{undo} --yes"));
+    cluster.assert_content(1, "db-3", &[(0..1, 5)]);
 
     // The restore in place that was refused above now goes to the renamed disk.
     assert_eq!(cluster.json(1, &in_place)["result"]["name"], "pgdata-alt");

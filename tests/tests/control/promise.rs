@@ -30,6 +30,8 @@ fn status_promises_that_a_rack_may_fail_only_while_that_holds() {
     cluster.run(1, "host set 1 --failure-domain a");
     cluster.run(1, "host set 2 --failure-domain b");
     assert!(cluster.refused(1, &["domain", "spread", "on"]).contains("have no failure domain"));
+    cluster.run(1, "host set 3 --failure-domain b");
+    says(&cluster, "domain spread on --dry-run", "New volumes get 2 copies instead of 3.");
     cluster.run(1, "host set 3 --failure-domain c");
     cluster.run(1, "volume create scratch --size 1M --copies 1");
     says(&cluster, "status", "domain spread on --dry-run");

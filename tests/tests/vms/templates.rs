@@ -58,7 +58,10 @@ fn vms_from_a_template_share_its_hardware_and_nothing_of_its_identity() {
         mark(&cluster, volume, 1);
     }
 
-    cluster.run(1, "image add gold --from-vm base");
+    let making =
+        cluster.post(1, "/v1/images", &json!({ "name": "gold", "from_vm": "base" })).expect("a task");
+    assert!(making["warnings"].to_string().contains("tags and note"), "{making}");
+    cluster.run(1, &format!("task wait {}", making["id"]));
     assert_eq!(cluster.json(1, &["vm", "snapshot", "ls", "base"])["items"], json!([]));
     assert_eq!(marks(&cluster, "image-gold-uefi"), [1, 0]);
     assert!(cluster.run(1, "image show gold").contains("(virtio, at most 500 IOPS)"));

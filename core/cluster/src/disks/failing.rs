@@ -115,7 +115,14 @@ impl ClusterMap {
 impl Room<'_> {
     /// Returns the bytes that a disk can give to moves which no operator watches.
     pub fn spare(&self, disk: &Disk) -> u64 {
-        (self.on(disk.id) + disk.job_reserve()).saturating_sub(disk.size / RESERVE_FRACTION)
+        (self.on(disk.id) + disk.job_reserve()).saturating_sub(disk.reserve_for_guests())
+    }
+}
+
+impl Disk {
+    /// Returns the bytes that moves which no operator watches leave free.
+    pub fn reserve_for_guests(&self) -> u64 {
+        self.size / RESERVE_FRACTION
     }
 }
 

@@ -67,8 +67,7 @@ fn make_volume(
     disk: &NewDisk,
     restored: Option<u64>,
 ) -> Result<VolumeId, CommandError> {
-    let name = map.free_volume_name(&new.disk.name, &disk.name);
-    vms::add_volume(map, NewVolume { name, restored, ..disk.volume(new.created) })
+    vms::add_derived_volume(map, &new.disk.name, NewVolume { restored, ..disk.volume(new.created) })
 }
 
 /// Creates the further volumes of a template.

@@ -167,6 +167,8 @@ pub fn misplaced_copies(info: &SegmentInfo, volume: &Volume, spread: &Spread) ->
 
 impl ClusterMap {
     /// Returns the volumes with a copy on `failed` whose I/O would wait for as long as these hosts are away.
+    ///
+    /// Two copies continue on one, although they lose their write quorum.
     pub fn volumes_stopped_by(&self, failed: &[HostId]) -> BTreeSet<VolumeId> {
         let all = self.segments.volumes().flat_map(|(_, segments)| segments.summaries());
         let hit = all.filter(|(summary, _)| summary.hosts().any(|host| failed.contains(&host)));

@@ -109,6 +109,11 @@ impl ClusterMap {
         indexes.dedup();
         indexes
     }
+
+    /// Returns true if a salvage has given up a segment of any volume.
+    pub fn has_lost_segments(&self) -> bool {
+        self.lineages.values().any(|lineage| !lineage.lost.is_empty())
+    }
 }
 
 /// Returns the number of blocks that a volume of `size` bytes has in segment `index`.

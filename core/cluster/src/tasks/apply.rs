@@ -176,7 +176,7 @@ pub(crate) fn create_vm(map: &mut ClusterMap, id: TaskId, new: &NewVm) -> Outcom
 
 pub(crate) fn create_volume(map: &mut ClusterMap, id: TaskId, new: &NewDisk) -> Outcome {
     let created = running(map, id)?.started;
-    let volume = vms::create_derived_volume(map, &new.name, new, None, None, created)?;
+    let volume = vms::add_derived_volume(map, &new.name, new.volume(created))?;
     // Nobody else may write the volume, because it will vanish.
     vms::reserve_for_task(map, volume);
     running(map, id)?.temporary.push(Subject::Volume(volume));

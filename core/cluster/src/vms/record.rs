@@ -114,6 +114,8 @@ pub struct Vm {
     pub has_narrow_reach: bool,
     /// The serial numbers that disks have kept from their originals. A disk gets its number again after it was detached.
     pub first_serial_numbers: alloc::collections::BTreeMap<VolumeId, u64>,
+    /// The disk from which the running guest has booted, if another one has become the first since. Since format 56.
+    pub booted_disk: Option<VolumeId>,
 }
 
 /// The first start of a VM that may have run its guest.

@@ -5,7 +5,6 @@ use holdfast_cluster::*;
 use holdfast_director::Leader;
 use holdfast_director::fit::{Demand, check_fit};
 use holdfast_director::ha::{may_run_elsewhere, predict_failover, unprotected_vms, vms_without_capacity};
-use holdfast_director::outage::volumes_blocked_without;
 use holdfast_liveness::Liveness;
 use holdfast_types::*;
 
@@ -176,7 +175,7 @@ fn a_stop_blocks_only_volumes_that_would_keep_too_few_copies() {
         let volume = map.volume_named("v").unwrap().id;
         let members = map.segments_of(volume).next().unwrap().members.clone();
         members[1..=absent].iter().for_each(|copy| down(&mut map, copy.host));
-        let is_blocked = |host| volumes_blocked_without(&map, host).contains(&volume);
+        let is_blocked = |host| map.volumes_stopped_by(&[host]).contains(&volume);
         assert_eq!(is_blocked(members[0].host), blocks, "{copies} copies, {absent} down");
         let mut uninvolved = map.hosts.keys().filter(|host| members.iter().all(|copy| copy.host != **host));
         assert!(!uninvolved.any(|host| is_blocked(*host)));
@@ -248,4 +247,20 @@ fn no_vm_is_predicted_to_restart_while_high_availability_is_disarmed() {
     let destination = |clock| predict_failover(&map, &[1, 2, 3].map(HostId), HostId(1), clock).remove(0).to;
     assert!(destination(CLOCK).is_err_and(|why| why.contains("disarmed")));
     assert!(destination(until).is_ok());
+}
+
+#[test]
+fn no_restart_is_promised_for_a_vm_whose_disk_would_wait() {
+    let mut map = cluster(5, 5, 5);
+    vms_with_copies(&mut map, &["a"], 100, 3);
+    let volume = map.vms[&VmId(1)].spec.disks[0].volume;
+    let members = map.segments_of(volume).next().unwrap().members.clone();
+    start(&mut map, 1, members[0].host.0);
+
+    let voters = [1, 2, 3, 4, 5].map(HostId);
+    let predict = |map: &ClusterMap| predict_failover(map, &voters, members[0].host, CLOCK).remove(0).to;
+    assert!(predict(&map).is_ok());
+    down(&mut map, members[1].host);
+    assert!(predict(&map).unwrap_err().contains("too few current copies"));
+    assert_eq!(unprotected_vms(&map, &voters, CLOCK).len(), 1);
 }

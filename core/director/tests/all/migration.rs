@@ -259,3 +259,12 @@ fn a_pending_vm_blames_maintenance_only_if_that_host_has_room() {
         assert!(said.starts_with(reason), "{said}");
     }
 }
+
+#[test]
+fn two_hosts_in_maintenance_are_not_promised_the_same_room() {
+    let mut rig = crate::rules::Rig::new("abc|def|", "");
+    [1, 2].into_iter().for_each(|host| rig.maintain(host, true));
+    let planned = [1, 2].map(|host| evacuation(&rig.map, HostId(host))).concat();
+    let leaving = String::from_iter(planned.iter().filter(|it| it.to.is_ok()).map(|it| it.name.as_str()));
+    assert_eq!(Some(leaving.as_str()), rig.run(60).split('|').next_back());
+}

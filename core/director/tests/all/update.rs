@@ -394,3 +394,17 @@ fn an_nbd_client_has_no_other_path_even_beside_a_multipath_initiator() {
     assert!(!is_cut_off(BTreeSet::new()));
     assert!(is_cut_off([volume].into()));
 }
+
+#[test]
+fn another_host_in_maintenance_counts_as_off_during_a_reboot() {
+    let mut map = Site::new("a||", UpdateTerms::default()).rig.map;
+    let downtime = |map: &holdfast_cluster::ClusterMap| {
+        let (voters, clients, nbd_volumes) = (&[1, 2, 3].map(HostId), Some([].into()), [].into());
+        UpdateFacts { map, clock: CLOCK, voters, problem: None, clients, nbd_volumes }.downtime(HostId(2))
+    };
+    assert_eq!(downtime(&map), [""; 0]);
+
+    map.hosts.get_mut(&HostId(3)).unwrap().maintenance_since = Some(CLOCK);
+    let said = downtime(&map).join("; ");
+    assert!(said.contains("no majority") && said.contains("count as switched off (n3)"), "{said}");
+}

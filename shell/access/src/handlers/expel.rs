@@ -7,7 +7,7 @@ use holdfast_api::hosts::{EXPEL_HOST, Expulsion};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, CommandError, DesiredState, HostCommand, apply, losses};
 use holdfast_consensus::MembershipStatus;
-use holdfast_director::outage::{has_majority_without, hosts_needed_without, volumes_blocked_without};
+use holdfast_director::outage::{has_majority_without, hosts_needed_without};
 use holdfast_events::ClusterAction;
 use holdfast_host::membership::members::GetMembers;
 use holdfast_host::rejection::rejected;
@@ -51,7 +51,7 @@ fn predict(map: &ClusterMap, host: HostId, accept_loss: bool) -> Result<Expulsio
     }
 
     // Blocked volumes lose no data, but cannot be written without this host.
-    let blocked = volumes_blocked_without(map, host);
+    let blocked = map.volumes_stopped_by(&[host]);
     let blocked = blocked.iter().filter_map(|volume| Some(map.volumes.get(volume)?.name.clone()));
     let running = map.real_vms().filter(|vm| vm.wanted == DesiredState::Running);
     let revoked =

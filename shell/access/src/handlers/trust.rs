@@ -10,7 +10,6 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     AccessCommand, ClusterMap, Command, Host, ResetPhase, TokenHash, TrustCommand, UnixSeconds,
 };
-use holdfast_director::outage::volumes_waiting_for;
 use holdfast_events::AccessAction;
 use holdfast_host::request::{Context, Routes};
 use holdfast_host::{RETRY_DELAY, unix_seconds};
@@ -130,7 +129,7 @@ fn status(map: &ClusterMap, own: CaPin) -> TrustStatus {
 
 fn waiting_volumes(map: &ClusterMap) -> Vec<String> {
     let hosts = map.hosts.keys().filter(|host| map.is_locked_out(**host));
-    let volumes = BTreeSet::from_iter(hosts.flat_map(|host| volumes_waiting_for(map, *host)));
+    let volumes = BTreeSet::from_iter(hosts.flat_map(|host| map.volumes_stopped_by(&[*host])));
     volumes.iter().filter_map(|id| Some(map.volumes.get(id)?.name.clone())).collect()
 }
 

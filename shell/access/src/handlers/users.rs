@@ -181,7 +181,12 @@ fn api_grant(map: &ClusterMap, id: GrantId, grant: &holdfast_cluster::Grant) -> 
         Grantee::ProviderUser { user, .. } => (Some(user.clone()), None),
         Grantee::ProviderGroup { group, .. } => (None, Some(group.clone())),
     };
+    let is_admin =
+        |it: &holdfast_cluster::Grant| it.role == holdfast_cluster::Role::Admin && it.tag.is_none();
+    let has_other_admin = || map.people.grants.iter().any(|(other, it)| *other != id && is_admin(it));
+
     Grant {
+        is_last_admin: is_admin(grant) && !has_other_admin(),
         id: id.0,
         revision: view::revision_of(map, ObjectType::Grant, &id.0.to_string()),
         provider: grant.grantee.provider().map(String::from),

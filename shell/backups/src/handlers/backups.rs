@@ -21,6 +21,7 @@ use holdfast_cluster::{
     SingleCommand, Subject,
 };
 use holdfast_director::delegation::check_backup;
+use holdfast_director::divergence::Copying;
 use holdfast_events::{BackupAction, Object};
 use holdfast_host::events::object_of;
 use holdfast_host::rejection::{TypedResult, rejected};
@@ -246,6 +247,10 @@ async fn restore(
         }
         Restored::Image(image) => Object::Image(image.name.clone()),
     };
+    let warnings = match &to {
+        Object::Vm(name) | Object::Volume(name) => vec![Copying::Backup.general_warning(name)],
+        _ => Vec::new(),
+    };
     let command = BackupCommand::Restore { target: target.clone(), backup, new, accept_loss, task, now };
 
     // Unless forced, refuse a restore after which the policies would delete backups of the VM. That check needs the
@@ -260,7 +265,7 @@ async fn restore(
 
     let task = begin_backup_task(cx, command).await?;
     cx.audit(BackupAction::Restoring { to, task: task.id, work: what });
-    Ok(task)
+    Ok(Task { warnings, ..task })
 }
 
 async fn backup_targets(cx: Context, query: ListQuery) -> Result<List<BackupTarget>, ApiError> {

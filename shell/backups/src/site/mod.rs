@@ -171,8 +171,14 @@ impl Repository<'_> {
         let target = self.name.to_owned();
         let request = request.clone();
         let devices = devices::Devices::ask(self.shared, &map).await;
-        let planned =
-            tokio::task::spawn_blocking(move || Plan::new(&map, &target, inventory, &request, &devices));
+        let listed = match request.force {
+            true => Vec::new(),
+            false => self.ask::<crate::listing::Listing>(Operation::ListReadable).await?.readable,
+        };
+
+        let planned = tokio::task::spawn_blocking(move || {
+            Plan::new(&map, &target, inventory, listed, &request, &devices)
+        });
         planned
             .await
             .map_err(|error| ApiError::new(ErrorKind::Internal, format!("the planning failed: {error}")))?

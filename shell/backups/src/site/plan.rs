@@ -2,16 +2,18 @@
 //!
 //! A plan compares the description with the map, so a repeated restore does only what is left.
 
-use super::adoption::Successors;
+use super::adoption::{Successors, claim};
 use super::description::{Chosen, Object};
 use super::devices::Devices;
 use super::parts::{Part, pair};
 use super::some_names;
 use super::trial::{Failure, end_task};
+use crate::losses::Histories;
 use holdfast_api::ApiError;
 use holdfast_api::site_restore::{PoolSpace, RestoreSite, SiteObject, SitePlan, SiteStep};
 use holdfast_api::size::show;
 use holdfast_api::snapshots::SubjectType;
+use holdfast_backup_core::Backup;
 use holdfast_backup_core::site::{Inventory, cluster_of};
 use holdfast_cluster::{ClusterMap, Command, Heir, Image, NewDisk, Restored, Subject, TaskId, apply};
 use holdfast_host::rejection::rejected;
@@ -76,11 +78,13 @@ pub(super) fn step_for(map: &ClusterMap, part: &Part, request: &RestoreSite) -> 
 
 impl Plan {
     /// Plans the restore of a site, which is a whole cluster as `target` describes it. A part is one of the site's
-    /// objects with its latest backup. Problems become obstacles or warnings in the plan.
+    /// objects with its latest backup. Problems become obstacles or warnings in the plan. `listed` has the backups that
+    /// retention must not delete unasked.
     pub fn new(
         map: &ClusterMap,
         target: &str,
         inventory: Inventory,
+        mut listed: Vec<Backup>,
         request: &RestoreSite,
         devices: &Devices,
     ) -> Result<Self, ApiError> {
@@ -97,8 +101,9 @@ impl Plan {
             }
         }
 
-        let (plan, totals, new_rules) = Default::default();
-        let mut planner = Planner { map: map.clone(), target, request, devices, new_rules, plan, totals };
+        let (plan, totals, new_rules, histories) = Default::default();
+        let mut planner =
+            Planner { map: map.clone(), target, request, devices, new_rules, histories, plan, totals };
         planner.check_source(&chosen, &inventory.unreadable);
         for part in parts.iter_mut().filter(|part| part.object.subject_type == SubjectType::Image) {
             if part.here.is_none()
@@ -110,6 +115,8 @@ impl Plan {
             planner.expect_image(&part.object.name, step_for(map, part, request));
         }
         chosen.site.settings.plan(&mut planner);
+        claim(&planner.map, target, &mut listed);
+        planner.histories = crate::store::histories(&listed);
 
         for name in request.except.iter().filter(|name| parts.iter().all(|part| part.object.name != **name)) {
             planner.refuse(format!("The site has no virtual machine, volume or image {name} to leave out."));
@@ -147,6 +154,8 @@ pub(super) struct Planner<'a> {
     pub devices: &'a Devices,
     /// The rules that the plan creates, each with the warning for the case that it is left out.
     pub new_rules: BTreeMap<String, String>,
+    /// The listed backups, by their owners in this cluster.
+    pub histories: Histories<'a>,
     plan: Plan,
     totals: Totals,
 }
@@ -376,11 +385,14 @@ impl Planner<'_> {
         }
 
         // `finish` reports a pool without disks once. The trial below would report it again for each of its volumes.
-        let lacks_disks = |pool: &str| self.map.disks.values().all(|disk| disk.pool != pool);
-        if disks.iter().any(|(disk, at)| at.is_some() && lacks_disks(&disk.pool)) {
+        if disks.iter().any(|(disk, at)| at.is_some() && self.lacks_disks(&disk.pool)) {
             return Ok(None);
         }
         self.play_restore(part, new)
+    }
+
+    fn lacks_disks(&self, pool: &str) -> bool {
+        self.map.disks.values().all(|disk| disk.pool != pool)
     }
 
     /// Turns the totals of all objects into obstacles and warnings, and returns the plan. `before` is the real map.
@@ -396,7 +408,7 @@ impl Planner<'_> {
         }
 
         for (pool, needed_bytes) in bytes {
-            if before.disks.values().all(|disk| disk.pool != pool) {
+            if self.lacks_disks(&pool) {
                 self.refuse(format!(
                     "Pool {pool} needs {}, and has no disks. Create it and add disks, or choose another with `pool`.",
                     show(needed_bytes)

@@ -68,7 +68,7 @@ fn plan(clusters: &[&str], backups: Vec<LatestBackup>) -> Result<SitePlan, ApiEr
 /// Plans for two hosts. Only the first has a network device.
 fn plan_on(inventory: Inventory, device: &str) -> Result<SitePlan, ApiError> {
     let devices = Devices([("alpha".into(), [device.into()].into()), ("beta".into(), [].into())].into());
-    Plan::new(&ClusterMap::default(), "offsite", inventory, &RestoreSite::default(), &devices)
+    Plan::new(&ClusterMap::default(), "offsite", inventory, vec![], &RestoreSite::default(), &devices)
         .map(|it| it.shown)
 }
 
@@ -158,8 +158,8 @@ fn a_volume_whose_restore_was_interrupted_does_not_pass_as_restored() {
             {"type":"volume","name":"archive","owners":["volume.second.4"],"ran":false,"disks":{}}]}"#;
         let sites = vec![StoredSite { text: text.into(), ..site("second") }];
         let inventory = Inventory { sites, ..Inventory::default() };
-        let plan =
-            Plan::new(map, "offsite", inventory, &RestoreSite::default(), &Devices([].into())).unwrap();
+        let plan = Plan::new(map, "offsite", inventory, vec![], &RestoreSite::default(), &Devices([].into()))
+            .unwrap();
         plan.shown.obstacles.iter().any(|text| text.contains("archive") && text.contains("half-written"))
     };
     assert!(!is_refused(&map));
@@ -196,8 +196,9 @@ fn a_login_provider_is_described_without_its_secret_and_returns_turned_off() {
     assert!(!text.contains("sesame"), "{text}");
     let inventory = Inventory { sites: vec![StoredSite { text, ..site("second") }], ..Inventory::default() };
     let new = ClusterMap { cluster: holdfast_types::ClusterId(1), ..ClusterMap::default() };
-    let plan =
-        Plan::new(&new, "offsite", inventory, &RestoreSite::default(), &Devices([].into())).unwrap().shown;
+    let plan = Plan::new(&new, "offsite", inventory, vec![], &RestoreSite::default(), &Devices([].into()))
+        .unwrap()
+        .shown;
     assert_eq!(plan.settings, ["login provider corp at https://id"], "{:?}", plan.obstacles);
     assert!(plan.warnings.concat().contains("corp is off"));
 }
@@ -234,7 +235,8 @@ fn users_return_with_their_roles_but_without_their_passwords() {
         let sites = vec![StoredSite { text: text.clone(), ..site("first") }];
         let inventory = Inventory { sites, ..Inventory::default() };
         let plan =
-            Plan::new(&new, "offsite", inventory, &RestoreSite::default(), &Devices([].into())).unwrap();
+            Plan::new(&new, "offsite", inventory, vec![], &RestoreSite::default(), &Devices([].into()))
+                .unwrap();
         assert_eq!(plan.settings.len(), expected);
         plan.settings.into_iter().for_each(|command| _ = apply(&mut new, command).unwrap());
     }
@@ -261,7 +263,7 @@ fn a_repeated_restore_leaves_out_removed_users_and_rules_and_names_those_that_di
         let sites = vec![StoredSite { text: text.into(), ..site("first") }];
         let inventory = Inventory { sites, ..Inventory::default() };
         let request = RestoreSite { afresh, ..RestoreSite::default() };
-        Plan::new(map, "offsite", inventory, &request, &Devices([].into())).unwrap()
+        Plan::new(map, "offsite", inventory, vec![], &request, &Devices([].into())).unwrap()
     };
 
     // `restored` gets all settings. `emptied` only records that they were restored, as if they had been removed since.

@@ -5,6 +5,7 @@
 use super::parts::Part;
 use super::plan::Planner;
 use super::some_names;
+use crate::losses::check_retention;
 use crate::restore::check_nothing_missing;
 use holdfast_api::ApiError;
 use holdfast_api::size::show;
@@ -75,9 +76,11 @@ impl Planner<'_> {
             self.map.images.remove(&image.name);
         }
 
+        let before = self.map.clone();
         let task = begin_restore(&mut self.map, self.target, new)?;
         let vm = self.map.vms.values().rfind(|vm| vm.creation_task == Some(task)).map(|vm| vm.id);
-        let filled = self.play_filling(part, task);
+        let kept = check_retention(&before, &self.map, self.target, &self.histories);
+        let filled = kept.map_err(Failure::from).and_then(|()| self.play_filling(part, task));
         end_task(&mut self.map, task, filled.is_err());
         filled?;
 

@@ -105,9 +105,13 @@ impl Restore {
         let asked = backup;
         let backup = self.target.find_to_read(client, &asked, disk.as_ref()).await?;
         if in_place && name.is_none() && backup.name_reused && super::has_name(&backup, &asked) {
-            let what = format!("the backups named {} belong to an earlier virtual machine", backup.name);
+            let noun = backup.subject_type.object_type();
+            let what = format!("the backups named {} belong to an earlier {noun}", backup.name);
             return Err(ApiError::new(ErrorKind::Conflict, what)
-                .hint("to overwrite that machine, give the backup's ID")
+                .hint(match backup.subject_type {
+                    SubjectType::Vm => "to overwrite that machine, give the backup's ID",
+                    _ => "restore it as a new object, or name the volume to overwrite with `name`",
+                })
                 .into());
         }
 
@@ -142,6 +146,7 @@ impl Restore {
         };
 
         let begun = client.send(&RESTORE_BACKUP, (backup.target, backup.id), &request).await?;
+        output::warnings(&begun.warnings)?;
         let done = task::follow(client, begun.id, json).await.map_err(|failure| match failure {
             Failure::Api(error) if in_place && error.kind == ErrorKind::Refused => {
                 error.hint("if the restore had begun to write, the half-restored disk is read-only; restore again, or roll back").into()

@@ -98,13 +98,18 @@ async fn change_domains(
 
     cx.propose(Command::Host(HostCommand::SpreadOverDomains { on })).await?;
     cx.audit(ClusterAction::DomainSpread { on });
-    Ok(domains_changed(&cx).await)
+    Ok(domains_changed(&cx, &map).await)
 }
 
-/// Describes the moves that follow from this request's change.
-pub(super) async fn domains_changed(cx: &Context) -> DomainsChanged {
-    let plan = view::domains::plan(&*cx.newest_map().await);
-    DomainsChanged { losses: plan.iter().flat_map(|plan| plan.sentences.clone()).collect(), plan }
+/// Describes what follows from this request's change of the map `before`.
+pub(super) async fn domains_changed(cx: &Context, before: &ClusterMap) -> DomainsChanged {
+    let after = cx.newest_map().await;
+    let plan = view::domains::plan(&after);
+    let mut losses = Vec::from_iter(plan.iter().flat_map(|plan| plan.sentences.clone()));
+
+    let (old, new) = (before.default_copies(), after.default_copies());
+    losses.extend((new != old).then(|| format!("New volumes get {new} copies instead of {old}.")));
+    DomainsChanged { losses, plan }
 }
 
 /// Declares all hosts of a domain lost, or none of them.

@@ -128,7 +128,7 @@ async fn change_host(cx: Context, host: String, request: ChangeHost) -> Result<D
     .await?;
     cx.audit(ClusterAction::FailureDomainSet { host, name });
 
-    let mut changed = domains_changed(&cx).await;
+    let mut changed = domains_changed(&cx, &before).await;
     changed.losses.extend(warnings_for_change(&before, &*cx.newest_map().await, unix_seconds()));
     Ok(changed)
 }

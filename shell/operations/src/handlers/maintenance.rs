@@ -5,16 +5,13 @@ use holdfast_api::maintenance::{MAINTAIN, MAINTENANCE, Maintenance, SetMaintenan
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, HostCommand, PlacementCommand, TaskWork, Vm};
 use holdfast_director::migration::{PlannedMigration, evacuation, has_just_failed};
-use holdfast_director::outage::{
-    has_majority_without, others_in_maintenance, volumes_blocked_without, with_hosts_down,
-};
+use holdfast_director::outage::Outage;
 use holdfast_director::outlook::blocked_restarts;
-use holdfast_director::promise::{MAX_NAMED, warnings_for_maintenance};
+use holdfast_director::promise::warnings_for_maintenance;
 use holdfast_events::HostEvent;
 use holdfast_host::request::{Context, Routes};
 use holdfast_host::{unix_seconds, view};
 use holdfast_types::HostId;
-use holdfast_types::text::name_some;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
@@ -62,14 +59,10 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
 
     let vms = map.vms.values().filter_map(|vm| as_migrating(vm)).chain(waiting_vms).collect();
 
-    let resting = others_in_maintenance(map, host);
-    let worst = with_hosts_down(map, &resting);
-    let stop_loses_majority = !has_majority_without(&worst, voters, host);
-
     // Split the volumes that need this host into those with a single copy and the others.
-    let blocked = volumes_blocked_without(&worst, host);
+    let outage = Outage::of_planned_stop(map, voters, host);
     let names = |is_single: bool| {
-        let volumes = blocked.iter().filter_map(|id| map.volumes.get(id));
+        let volumes = outage.stopped.iter().filter_map(|id| map.volumes.get(id));
         volumes.filter(|v| (v.copies == 1) == is_single).map(|v| v.name.clone()).collect()
     };
 
@@ -77,17 +70,12 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
         Vec::from_iter(staying_off.values().map(|warning| format!("Virtual machine {warning}.")));
     warnings.extend(warnings_for_maintenance(map, host, unix_seconds()));
     warnings.extend(running_imports(map, host));
-
-    let needs_resting_hosts = !resting.is_empty()
-        && (stop_loses_majority == has_majority_without(map, voters, host)
-            || blocked != volumes_blocked_without(map, host));
-    if needs_resting_hosts {
-        warnings.push(format!(
-            "These hosts are in maintenance too, and count as switched off: {}. End their maintenance before you stop \
-             this one.",
-            name_some(resting.iter().map(|other| map.host_name(*other)), MAX_NAMED)
-        ));
-    }
+    warnings.extend(outage.blame_on_maintenance(map, voters, host).map(|names| {
+        format!(
+            "These hosts are in maintenance too, and count as switched off: {names}. End their maintenance before you \
+             stop this one."
+        )
+    }));
 
     Maintenance {
         host: host.0,
@@ -98,10 +86,10 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
             .filter(|vm| vm.recalled_to() == Some(host))
             .map(|vm| vm.name.clone())
             .collect(),
-        stop_blocks_writes: !blocked.is_empty(),
+        stop_blocks_writes: !outage.stopped.is_empty(),
         single_copy_volumes: names(true),
         degraded_volumes: names(false),
-        stop_loses_majority,
+        stop_loses_majority: outage.lacks_majority,
         warnings,
     }
 }

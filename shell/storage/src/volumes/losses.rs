@@ -1,6 +1,7 @@
 //! Finds the blocks that a volume cannot read because a salvage gave up their segment, in it or in one of its origins
 //! (docs/design/copies.md#lost-blocks-of-clones).
 
+use super::ask_segment;
 use crate::disks::reports::report_unreadable;
 use holdfast_cluster::ClusterMap;
 use holdfast_engine::{Input, SnapshotQuery};
@@ -21,10 +22,9 @@ pub async fn lost_ranges(shared: &Shared, state: SnapshotId, index: u32) -> Opti
     }
 
     let segment = SegmentId { volume: state.volume, index };
-    let (number, answer) = shared.replies.snapshot_queries.expect();
     shared.data.input(Input::Map(map));
-    shared.data.input(Input::QuerySnapshots { number, segment, query: SnapshotQuery::Lost(state.number) });
-    let Ok(Some(SnapshotAnswer::Blocks { runs, .. })) = answer.await else { return None };
+    let answer = ask_segment(shared, segment, SnapshotQuery::Lost(state.number)).await;
+    let Ok(Some(SnapshotAnswer::Blocks { runs, .. })) = answer else { return None };
 
     let mut found = Vec::new();
     let mut start = u64::from(index) * SEGMENT_BYTES;
@@ -72,6 +72,10 @@ pub async fn report_inherited_losses(shared: Arc<Shared>) -> anyhow::Result<()> 
 /// Returns the segments of clones that may inherit lost blocks, and are not yet known as unreadable.
 fn suspects(map: &ClusterMap) -> Vec<SegmentId> {
     let mut found = Vec::new();
+    if !map.has_lost_segments() {
+        return found;
+    }
+
     for (volume, _) in map.clones() {
         let indexes = map.segments_with_losses(SnapshotId::live(volume));
         found.extend(indexes.into_iter().map(|index| SegmentId { volume, index }));

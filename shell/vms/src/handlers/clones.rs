@@ -12,6 +12,7 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandError, DiskContent, Labels, NewClone, NewDisk, NewVm, ObjectType,
     SnapshotCommand, Subject, TaskCommand, TaskWork, Vm, VmCommand,
 };
+use holdfast_director::divergence::Copying;
 use holdfast_director::outlook::rule_conflicts;
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_host::rejection::{TypedResult, rejected};
@@ -170,6 +171,7 @@ async fn create_vm_from(
     if let Some(clone) = after.vm_named(&request.name) {
         warnings.extend(rule_conflicts(&after, clone));
         warnings.extend(inheritance_warnings(current, clone));
+        warnings.extend(Copying::Clone.warning(&map, current, &clone.name));
     }
     Ok(Task { warnings, ..task? })
 }

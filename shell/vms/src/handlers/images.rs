@@ -20,6 +20,7 @@ use holdfast_cluster::{
     BinCommand, Command, CommandError, DEFAULT_POOL, Format, ImageCommand, NewDisk, NewImage, ObjectType,
     SnapshotCommand, Subject, image_stem,
 };
+use holdfast_director::divergence::Copying;
 use holdfast_director::vm_requests::{TemplateRequest, make_template};
 use holdfast_events::VolumeAction;
 use holdfast_host::rejection::{TypedResult, naming_users, rejected};
@@ -85,9 +86,12 @@ async fn add_template(
         let map = cx.newest_map().await;
         let vm = map.vms.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Vm, vm))?;
         let task = cx.new_task(&map, String::new());
+        let warning = Copying::Template.warning(&map, vm, &format!("VMs from the template {name}"));
         let request = TemplateRequest { name, pool, copies, task, now: unix_seconds() };
-        propose_image(cx, make_template(&map, vm, &snapshots, &request).map_err(|why| explain(&map, why))?)
-            .await
+        let template = make_template(&map, vm, &snapshots, &request).map_err(|why| explain(&map, why))?;
+        let mut task = propose_image(cx, template).await?;
+        task.warnings.extend(warning);
+        Ok::<_, ApiError>(task)
     };
     let begun = begun.await;
 

@@ -31,7 +31,7 @@ use holdfast_host::unix_seconds;
 use holdfast_host::view::schedules::{api_schedule, cluster_schedule, subject_type};
 use holdfast_procedures::snapshot::run_of;
 use holdfast_storage::handlers::volumes::check_no_clients;
-use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
+use holdfast_types::{DiskRole, SnapshotId, SnapshotKind, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -189,6 +189,7 @@ fn list(
         volumes: ids.iter().filter_map(|id| map.export_name(id.volume)).collect(),
         detached: left_out(&ids, |disk| matches!(disk, LeftOut::Detached(_))),
         missing: left_out(&ids, |disk| matches!(disk, LeftOut::Deleted(_))),
+        added: added_disks(map, subject, &ids),
         frozen: snapshot.was_frozen,
         doubtful: ids.iter().filter_map(|id| map.snapshot(*id)).any(|snapshot| snapshot.is_doubtful),
         reads_origin: ids.iter().any(|id| map.origin_at(*id).is_some()),
@@ -200,6 +201,19 @@ fn list(
     let live: Vec<_> = map.volumes_of(subject).into_iter().map(SnapshotId::live).collect();
     let schedule = map.snapshot_schedules.get(&subject).map(|schedule| api_schedule(schedule));
     SnapshotList { items: items.collect(), current: sum(&live), schedule }
+}
+
+/// Returns the names of the disks that a VM has got since its snapshot with these parts.
+fn added_disks(map: &ClusterMap, subject: Subject, parts: &[SnapshotId]) -> Vec<String> {
+    let Subject::Vm(vm) = subject else { return Vec::new() };
+    let left_out = map.left_out(subject, parts);
+    let has_lost_part =
+        |id| left_out.iter().any(|it| matches!(it, LeftOut::Deleted(volume) if *volume == id));
+    let is_added = |id: &VolumeId| parts.iter().all(|part| part.volume != *id) && !has_lost_part(*id);
+
+    let disks =
+        map.vms.get(&vm).into_iter().flat_map(|vm| &vm.spec.disks).filter(|disk| disk.role == DiskRole::Disk);
+    disks.map(|disk| disk.volume).filter(is_added).map(|volume| volume_name(map, volume)).collect()
 }
 
 async fn snapshots(
@@ -380,6 +394,7 @@ pub async fn begin_rollback(
     }
 
     let now = unix_seconds();
+    let added = added_disks(&map, subject, &snapshots);
     let begin = match stopping {
         Some(vm) => SnapshotCommand::StopAndRollBack { vm: vm.id, snapshots, task, now },
         None => SnapshotCommand::Rollback { subject, snapshots, task, now },
@@ -396,7 +411,11 @@ pub async fn begin_rollback(
 
     let shown = cx.show_new_task(task).await?;
     let after = cx.newest_map().await;
-    Ok(Task { warnings: restarts_blocked_by(cx, &map, &after, None), ..shown })
+    let mut warnings = restarts_blocked_by(cx, &map, &after, None);
+    warnings.extend(
+        added.iter().map(|disk| format!("Disk {disk} is newer than the snapshot, and keeps its data.")),
+    );
+    Ok(Task { warnings, ..shown })
 }
 
 /// Explains a failed proposal to overwrite the subject's volumes. A VM may have started since the request's checks.

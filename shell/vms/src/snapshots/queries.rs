@@ -8,13 +8,12 @@ use holdfast_cluster::ClusterMap;
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_host::Shared;
 use holdfast_host::tasks::worker::deleted;
-use holdfast_storage::volumes::losses::lost_ranges;
+use holdfast_storage::volumes::{ask_segment, losses::lost_ranges};
 use holdfast_types::{
     BLOCK_BYTES, EXTENT_BYTES, SEGMENT_BYTES, SegmentId, SnapshotAnswer, SnapshotId, SnapshotUsage, VolumeId,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
-use tokio::sync::oneshot;
 
 /// Maximum number of segments with data that are asked at once. Their answers may need reads.
 const MAX_CONCURRENT_QUERIES: usize = 16;
@@ -40,16 +39,6 @@ pub(super) async fn ask_each<T, E, F: Future<Output = Result<T, E>>>(
         }
     }
     Ok(all)
-}
-
-fn ask_segment(
-    shared: &Shared,
-    segment: SegmentId,
-    query: SnapshotQuery,
-) -> oneshot::Receiver<Option<SnapshotAnswer>> {
-    let (number, answer) = shared.replies.snapshot_queries.expect();
-    shared.data.input(Input::QuerySnapshots { number, segment, query });
-    answer
 }
 
 /// Returns runs of `(block count, present)` that cover a segment.

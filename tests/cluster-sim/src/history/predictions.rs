@@ -7,6 +7,7 @@ use crate::kernel::HostIndex;
 use crate::operations::Operation;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Time in which the VMs of a dead host restart, even with the longest takeover time that the operator sets.
@@ -121,6 +122,53 @@ impl History {
             self.world.command(asked, &format!("host maintenance off {}", host_name(*host)))?;
         }
         self.conclude(&[])
+    }
+
+    /// Backs up a site of thin VMs from one template, and burns it down. Its restore on the same hardware must go as its
+    /// dry run says, and bring back each disk with its serial number.
+    pub(super) fn compare_site_restore(&mut self) -> Result<()> {
+        std::fs::write("/run/password", "throwaway-walrus-q7-pumice")?;
+        let add_target = "backup target add /run/backups --password-file /run/password";
+        let cluster = &mut self.world.cluster;
+        for line in [
+            &format!("{add_target} --create"),
+            "vm create base --disk 3G --memory 128M",
+            "image add gold --from-vm base",
+            "vm rm base --now",
+            "vm create gold web --count 5",
+        ] {
+            cluster.run(0, line)?;
+        }
+        let before = self.serial_numbers()?;
+        for name in before.keys() {
+            self.world.cluster.run(0, &format!("backup create {name}"))?;
+        }
+        self.world.cluster.run(0, "backup describe")?;
+
+        let cluster = &mut self.world.cluster;
+        cluster.reinstall()?;
+        cluster.run(0, add_target)?;
+        cluster.run(0, "backup restore --all --dry-run")?;
+        cluster
+            .run(0, "backup restore --all")
+            .context("mispredicted: the dry run of the site's restore has passed")?;
+
+        let after = self.serial_numbers()?;
+        ensure!(
+            after == before,
+            "mispredicted: the site had {before:?}, but has {after:?} after its restore"
+        );
+        Ok(())
+    }
+
+    /// Returns the serial numbers of each VM's disks.
+    fn serial_numbers(&mut self) -> Result<BTreeMap<String, Vec<Value>>> {
+        let vms: Vec<Value> = self.world.cluster.list(0, "vms")?.context("no-answer: vms")?;
+        let entry = |vm: &Value| {
+            let serials = vm["disks"].as_array().into_iter().flatten().map(|disk| disk["serial"].clone());
+            (vm["name"].as_str().unwrap_or_default().to_owned(), serials.collect())
+        };
+        Ok(vms.iter().map(entry).collect())
     }
 
     fn ask(&mut self, host: HostIndex, path: &str) -> Result<Value> {

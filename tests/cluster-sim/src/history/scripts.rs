@@ -16,6 +16,7 @@ pub enum Script {
     EarlyCrash,
     HungSource,
     Predictions,
+    SiteRestore,
 }
 
 impl History {
@@ -26,6 +27,8 @@ impl History {
             Script::EarlyCrash => self.crash_after_a_start()?,
             Script::HungSource => self.hang_during_a_handover()?,
             Script::Predictions => self.test_predictions()?,
+            // The checks of a round know only the first cluster.
+            Script::SiteRestore => return self.compare_site_restore(),
         }
         self.conclude(&[])
     }

@@ -7,7 +7,8 @@
 use super::{check_interface_count, deletion, naming};
 use crate::apply::{Changed, Outcome};
 use crate::snapshots::apply::rollback;
-use crate::vms::{change as change_vm, check, create_derived_volume, create_volume, find, set_writer};
+use crate::vms::{add_derived_volume, change as change_vm, check, create_volume, find, set_writer};
+use crate::volumes::NewVolume;
 use crate::{
     AddedDisk, BootDevice, ClusterMap, CommandError, DiskBus, Interface, InterfaceChange, MAX_VM_CPUS,
     MAX_VM_DISKS, MAX_VM_MEMORY_MIB, SingleResult, Subject, Vm, VmChange, VmDevice, VmDisk, VmDiskChange,
@@ -56,7 +57,8 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
 
     if needs_variables {
         let disk = change.uefi_variables.as_ref().ok_or(CommandError::MapChanged)?;
-        let volume = create_derived_volume(map, &vm.name, disk, None, vm.data_host(), change.now)?;
+        let volume =
+            add_derived_volume(map, &vm.name, NewVolume { near: vm.data_host(), ..disk.volume(change.now) })?;
         set_writer(map, volume, vm.run.map(|run| run.process));
         vm.spec.make_mut().uefi_variables = Some(volume);
     }
@@ -112,6 +114,9 @@ fn change_disk(map: &ClusterMap, vm: &mut Vm, change: &VmDiskChange) -> Result<(
     limits.bandwidth = change.bandwidth_limit.unwrap_or(limits.bandwidth);
 
     if change.boot_first {
+        let booted = vm.booted_disk.unwrap_or(disks[0].volume);
+        let is_pending = vm.run.is_some() && booted != change.volume && map.format >= crate::Format::V0_3;
+        vm.booted_disk = is_pending.then_some(booted);
         disks[..=position].rotate_right(1);
     }
     Ok(())
@@ -228,7 +233,11 @@ pub(crate) fn prepare_seed(map: &mut ClusterMap, id: VmId, new: &crate::NewSeed)
     } else {
         check_pluggable(&vm, bus.is_hot_pluggable(), bus.name())?;
         check(VmResource::Disks, disks.len() as u64 + 1, 1, MAX_VM_DISKS as u64)?;
-        let volume = create_derived_volume(map, &vm.name, &new.disk, None, vm.data_host(), new.now)?;
+        let volume = add_derived_volume(
+            map,
+            &vm.name,
+            NewVolume { near: vm.data_host(), ..new.disk.volume(new.now) },
+        )?;
         set_writer(map, volume, vm.run.map(|run| run.process));
         let slot = free_slot(disks.iter().map(|disk| disk.slot));
         disks.push(
@@ -468,6 +477,7 @@ pub(crate) fn apply_pending_changes(map: &mut ClusterMap, id: VmId, may_grow: bo
     detach_marked(map, id, Some(now), |_| true);
     change_vm(map, id, |vm| {
         vm.ejecting.clear();
+        vm.booted_disk = None;
         apply_pending_settings(vm, keeps_memory);
         let VmSpec { disks, interfaces, .. } = vm.spec.make_mut();
         for disk in disks.iter_mut().map(Growing::make_mut) {

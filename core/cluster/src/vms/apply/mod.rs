@@ -82,12 +82,9 @@ fn make(map: &mut ClusterMap, new: &NewVm, old: Option<&Vm>) -> Outcome {
         let volume = match new.import_run.as_ref().zip(slot).and_then(|(run, slot)| run.kept.get(&slot)) {
             Some(kept) => *kept,
             None => {
-                let name = map.free_volume_name(&new.name, &disk.name);
                 let restored = new.uncounted_bytes.get(position).copied();
-                add_volume(
-                    map,
-                    NewVolume { name, origin, near: first_host, restored, ..disk.volume(new.created) },
-                )?
+                let volume = NewVolume { origin, near: first_host, restored, ..disk.volume(new.created) };
+                add_derived_volume(map, &new.name, volume)?
             }
         };
         if role == DiskRole::Uefi {
@@ -184,17 +181,14 @@ pub(crate) fn check(what: VmResource, given: u64, min: u64, max: u64) -> Result<
     }
 }
 
-/// Works like [`create_volume`] for a name that was derived from `owner`, and may be taken or too long.
-pub(crate) fn create_derived_volume(
+/// Works like [`add_volume`] for a name that was derived from `owner`, and may be taken or too long.
+pub(crate) fn add_derived_volume(
     map: &mut ClusterMap,
     owner: &str,
-    disk: &NewDisk,
-    origin: Option<SnapshotId>,
-    near: Option<HostId>,
-    created: UnixSeconds,
+    new: NewVolume,
 ) -> Result<VolumeId, CommandError> {
-    let name = map.free_volume_name(owner, &disk.name);
-    create_volume(map, &NewDisk { name, ..disk.clone() }, origin, near, created)
+    let name = map.free_volume_name(owner, &new.name);
+    add_volume(map, NewVolume { name, ..new })
 }
 
 /// Creates a volume that belongs to a VM or an image.

@@ -291,3 +291,22 @@ fn no_change_leaves_a_first_disk_that_the_firmware_cannot_read() {
     ok(&mut map, disk(2, None, true));
     assert!(refused(&mut map, uefi(true)).contains("UEFI has no driver"));
 }
+
+#[test]
+fn a_new_boot_disk_is_pending_until_the_process_ends_or_the_change_is_taken_back() {
+    let mut map = cluster(2);
+    map.format = holdfast_cluster::Format::V0_3;
+    ok(&mut map, new_vm("web", &["a", "b", "c"], false));
+    let boot_from = |map: &mut ClusterMap, volume| {
+        let disk = VmDiskChange { volume: VolumeId(volume), boot_first: true, ..Default::default() };
+        ok(map, change(VmChange { disk: Some(disk.into()), ..Default::default() }));
+        vm(map).booted_disk.map(|id| id.0)
+    };
+    assert_eq!(boot_from(&mut map, 2), None);
+
+    ok(&mut map, start(1, None, 1));
+    assert_eq!([1, 3, 2, 3].map(|volume| boot_from(&mut map, volume)), [Some(2), Some(2), None, Some(2)]);
+    let process = vm(&map).run.unwrap().process;
+    ok(&mut map, end(process, VmExitKind::Stopped, 1010));
+    assert_eq!(vm(&map).booted_disk, None);
+}

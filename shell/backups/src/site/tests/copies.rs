@@ -11,6 +11,7 @@ use holdfast_api::backups::RestoreBackup;
 use holdfast_api::site_restore::RestoreSite;
 use holdfast_backup_core::site::LatestBackup;
 use holdfast_cluster::*;
+use holdfast_director::divergence::{Copying, Divergence};
 use holdfast_director::vm_requests::{self, Creation, ImageDisk, TemplateRequest, make_template};
 use holdfast_settings::{Allowance, DiskLimits, PortSettings, Rate};
 use holdfast_types::{DiskRole, ProcessId, SnapshotKind, VmId, VolumeClient};
@@ -21,41 +22,16 @@ use std::collections::BTreeSet;
 const SEEDS: u64 = 40;
 const CDROM: &str = "rescue";
 
-/// An intended difference between a VM and its copy, besides its generation ID. docs/manual/vms.md has the same table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Divergence {
-    /// The UUID, the MAC addresses and the cloud-init disk.
-    Identity,
-    Labels,
-    Predecessors,
-    /// The waits and the sign of readiness in the start order.
-    Readiness,
-    Cdroms,
-    Schedules,
-    Clients,
-    /// A volume that was attached becomes one of the copy's own.
-    Ownership,
-    /// A volume that was attached stays behind.
-    AttachedVolumes,
-}
-
 /// Copies the VM `db`, and returns the map with the copy, and its name.
 type Way = fn(ClusterMap, VmId) -> (ClusterMap, &'static str);
 
-const WAYS: [(&str, Way, &[Divergence]); 5] = {
-    use Divergence::*;
-    [
-        ("clone", clone, &[Identity, Labels, Predecessors, Schedules, Clients, Ownership]),
-        (
-            "template",
-            template,
-            &[Identity, Labels, Predecessors, Readiness, Cdroms, Schedules, Clients, Ownership],
-        ),
-        ("bin", bin, &[AttachedVolumes]),
-        ("backup", backup, &[Schedules, Clients]),
-        ("site", site, &[]),
-    ]
-};
+const WAYS: [(Copying, Way); 5] = [
+    (Copying::Clone, clone),
+    (Copying::Template, template),
+    (Copying::Bin, bin),
+    (Copying::Backup, backup),
+    (Copying::Site, site),
+];
 
 fn clone(mut map: ClusterMap, vm: VmId) -> (ClusterMap, &'static str) {
     let parts = snapshot(&mut map, Subject::Vm(vm), SnapshotKind::Manual);
@@ -307,7 +283,8 @@ fn assert_serials_differ(vm: &Vm) {
 
 #[test]
 fn a_copy_differs_from_its_vm_exactly_as_intended() {
-    for (way, copy, intended) in WAYS {
+    for (way, copy) in WAYS {
+        let intended = way.divergences();
         let mut seen = BTreeSet::new();
         for seed in 0..SEEDS {
             let (original, vm) = random_vm(&mut Rng::with_seed(seed));
@@ -315,19 +292,19 @@ fn a_copy_differs_from_its_vm_exactly_as_intended() {
             assert_eq!(
                 view(&after, name, intended),
                 view(&original, "db", intended),
-                "{way} with seed {seed}"
+                "{way:?} with seed {seed}"
             );
             assert_serials_differ(after.vm_named(name).unwrap());
 
             for difference in intended {
                 let others = Vec::from_iter(intended.iter().copied().filter(|other| other != difference));
-                if !seen.contains(difference) && view(&after, name, &others) != view(&original, "db", &others)
-                {
-                    seen.insert(*difference);
-                }
+                let differs = view(&after, name, &others) != view(&original, "db", &others);
+                let is_reported = difference.affects(&original, &original.vms[&vm]);
+                assert_eq!(is_reported, differs, "{difference:?} of {way:?} with seed {seed}");
+                seen.extend(differs.then_some(*difference));
             }
         }
-        assert_eq!(seen, intended.iter().copied().collect(), "{way} no longer has all these differences");
+        assert_eq!(seen, intended.iter().copied().collect(), "{way:?} no longer has all these differences");
     }
 }
 

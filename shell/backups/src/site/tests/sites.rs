@@ -139,10 +139,21 @@ pub fn back_up_all_vms(map: &mut ClusterMap, data_bytes: u64) -> Vec<LatestBacku
 
 /// Plans the restore of the site `old` into the cluster `new`.
 pub fn plan(old: &ClusterMap, backups: Vec<LatestBackup>, new: &ClusterMap, request: &RestoreSite) -> Plan {
+    plan_among(old, backups, Vec::new(), new, request)
+}
+
+/// Works like [`plan`], for a target that lists these backups.
+pub fn plan_among(
+    old: &ClusterMap,
+    backups: Vec<LatestBackup>,
+    listed: Vec<Backup>,
+    new: &ClusterMap,
+    request: &RestoreSite,
+) -> Plan {
     let text = serde_json::to_string(&Site::of(old, TARGET)).unwrap();
     let sites = vec![StoredSite { text, ..crate::site::stored(old, TARGET) }];
-    Plan::new(new, TARGET, Inventory { sites, backups, ..Inventory::default() }, request, &Devices([].into()))
-        .unwrap()
+    let inventory = Inventory { sites, backups, ..Inventory::default() };
+    Plan::new(new, TARGET, inventory, listed, request, &Devices([].into())).unwrap()
 }
 
 /// Applies the commands that the task of a plan proposes.

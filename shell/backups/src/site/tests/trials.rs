@@ -148,3 +148,36 @@ fn the_plan_says_that_the_site_spread_over_its_domains() {
     let warnings = plan(&old, Vec::new(), &cluster(2, 1), &RestoreSite::default()).shown.warnings.concat();
     assert!(warnings.contains("unlike the site"), "{warnings}");
 }
+
+#[test]
+fn the_plan_names_the_vm_whose_backups_a_policy_of_the_new_cluster_would_delete() {
+    let mut old = site(1, 128, 1 << 30);
+    let backups = back_up_all_vms(&mut old, 0);
+    let scheduled = |day: u64| holdfast_backup_core::Backup {
+        id: format!("{day:08x}"),
+        source: format!("{}nightly.{day}.0.{}", crate::SCHEDULED_SOURCE, day * 86400),
+        created: day * 86400,
+        sequence: day,
+        ..backups[0].backup.clone()
+    };
+
+    let mut new = cluster(2, 1);
+    new.backup_targets.get_mut(TARGET).unwrap().make_mut().had_backups = true;
+    let given = serde_json::json!({ "every_seconds": 86400, "keep": 2 });
+    let schedule = holdfast_host::view::schedules::cluster_schedule(serde_json::from_value(given).unwrap());
+    let all_vms_except = Some(BTreeSet::new());
+    let policy = BackupPolicy {
+        target: TARGET.into(),
+        schedule: schedule.unwrap(),
+        all_vms_except,
+        ..Default::default()
+    };
+    new.backup_policies.insert("nightly".into(), policy.into());
+
+    let obstacles = |days| {
+        let listed = (1..=days).map(scheduled).collect();
+        plan_among(&old, backups.clone(), listed, &new, &RestoreSite::default()).shown.obstacles.concat()
+    };
+    assert_eq!(obstacles(1), "");
+    assert!(obstacles(9).contains("The restore of vm-1 would fail"), "{}", obstacles(9));
+}

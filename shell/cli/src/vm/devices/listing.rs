@@ -64,6 +64,7 @@ fn disk_row(disk: &VmDisk) -> [String; 6] {
         show(disk.size),
         output::api_name(&disk.settings.bus) + &pending_text(disk.pending_bus),
         state_text(disk.attaching, disk.detaching)
+            + disk.pending_boot_text()
             + if disk.deleting { ", then deleted" } else { "" }
             + if disk.settings.read_only { ", read-only" } else { "" }
             + &disk.limits_text().map(|limits| format!(", {limits}")).unwrap_or_default(),
