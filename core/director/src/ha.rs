@@ -109,7 +109,7 @@ pub fn predict_domain_loss(
     DomainLoss { hosts: failed, keeps_majority: !outage.lacks_majority, stopped: outage.stopped, vms }
 }
 
-/// What has failed, and what stops with it. `None` examines only the capacity.
+/// The unit that has failed, with its outage. `None` examines only the capacity.
 type Failure<'a> = Option<(FailureUnit<'a>, Outage)>;
 
 /// Returns the reason why the scheduler would not start the VM, whatever room the other hosts have.

@@ -8,7 +8,7 @@ use holdfast_cluster::{ClusterMap, HostFault};
 use holdfast_types::text::name_some;
 use holdfast_types::{HostId, VolumeId};
 
-/// What stops while some hosts are away.
+/// The effects of the absence of some hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outage {
     pub lacks_majority: bool,

@@ -47,8 +47,11 @@ mod tests {
             Vec::from([Command::Bootstrap { cluster: ClusterId(1), name: "office".into(), first: new(1) }]);
         commands.extend((2..=5).map(|n| Command::Host(HostCommand::Add(new(n)))));
         for n in 1..=5 {
-            let (host, disk, boot_nonce) = (HostId(n), DiskId(n.into()), 1);
-            let (path, pool) = ("/dev/sdb".into(), DEFAULT_POOL.into());
+            let host = HostId(n);
+            let disk = DiskId(n.into());
+            let boot_nonce = 1;
+            let path = "/dev/sdb".into();
+            let pool = DEFAULT_POOL.into();
             commands.push(Command::Host(HostCommand::Started { host, boot_nonce, address: format!("n{n}") }));
             commands.push(Command::Disk(DiskCommand::Add {
                 disk,
@@ -59,7 +62,9 @@ mod tests {
                 boot_nonce,
             }));
         }
-        let (name, pool, created) = ("v".into(), DEFAULT_POOL.into(), UnixSeconds(0));
+        let name = "v".into();
+        let pool = DEFAULT_POOL.into();
+        let created = UnixSeconds(0);
         commands.push(Command::Volume(VolumeCommand::Create {
             name,
             size: 1 << 20,

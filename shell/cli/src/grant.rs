@@ -84,8 +84,10 @@ impl Grant {
             }
 
             Self::Rm { id } => {
-                let asking = context.about(&id.to_string(), &sentence(&find(id)?));
-                remove_and_report(context, &format!("Grant {id} is removed."), || {
+                let grant = find(id)?;
+                let warning = last_admin_warning(std::slice::from_ref(&grant));
+                let asking = context.about(&id.to_string(), &(sentence(&grant) + warning));
+                remove_and_report(context, &format!("Grant {id} is removed.{warning}"), || {
                     asking.ask(&DELETE_GRANT, id)
                 })
             }
@@ -107,15 +109,13 @@ fn row(grant: &users::Grant) -> [String; 3] {
 
 fn sentence(grant: &users::Grant) -> String {
     let [id, holder, role] = row(grant);
-    format!("Grant {id} gives {holder} the role {role}.{}", last_admin_warning(std::slice::from_ref(grant)))
+    format!("Grant {id} gives {holder} the role {role}.")
 }
 
-/// Returns the end of the question before these grants are removed.
+/// Returns the sentence, after a space, that the removal of these grants needs.
 pub fn last_admin_warning(grants: &[users::Grant]) -> &'static str {
     match grants.iter().any(|grant| grant.is_last_admin) {
-        true => {
-            " No admin will be left; only root on a host, or an API token, can then grant that role again."
-        }
+        true => " That leaves no admin; only root on a host, or an API token, can grant that role again.",
         false => "",
     }
 }

@@ -141,9 +141,9 @@ impl User {
             }
 
             Self::Rm { name } => {
-                let grants = context.ask(&USER, &name)?.grants;
-                let asking = context.about(&name, grant::last_admin_warning(&grants).trim_start());
-                remove_and_report(context, &format!("User {name} is removed."), || {
+                let warning = grant::last_admin_warning(&context.ask(&USER, &name)?.grants);
+                let asking = context.about(&name, warning.trim_start());
+                remove_and_report(context, &format!("User {name} is removed.{warning}"), || {
                     asking.ask(&DELETE_USER, &name)
                 })
             }

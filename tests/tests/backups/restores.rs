@@ -111,11 +111,6 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
     let kept = kept.as_array().into_iter().flatten().find(|it| it["kind"] == "rollback").expect("a snapshot");
     let undo = format!("vm rollback db {}", kept["name"].as_str().expect("a name"));
     cluster.wait_alarm(1, "rollback-unfinished", &format!("holdfast {undo}"));
-    run("vm disk add db --size 8M --volume later");
-    assert_eq!(
-        cluster.json(1, &["vm", "snapshot", "show", "db", kept["name"].as_str().unwrap()])["added"],
-        json!(["later"])
-    );
     run(&format!("{undo} --yes"));
     cluster.assert_content(1, "db-3", &[(0..1, 5)]);
 
@@ -125,6 +120,9 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
     for (disk, value) in [("db-3", 3), ("pgdata-alt", 4), ("pgdata", 0)] {
         cluster.assert_content(1, disk, &[(0..1, value)]);
     }
+
+    run("vm disk add db --size 8M --volume later");
+    assert_eq!(cluster.json(1, &["vm", "snapshot", "ls", "db"])["items"][0]["added"], json!(["later"]));
 }
 
 /// The VM `fw` is deleted with its two networks and its CD-ROM image. A restore must name the missing networks, and refuse

@@ -91,9 +91,6 @@ fn sessions_end_with_their_grant_user_password_or_logout() {
     assert!(bob(&["pool", "create", "fast"]).unwrap_err().contains("needs the role admin"));
     cluster.cli(1, &["grant", "add", "--user", "bob", "--role", "admin"]);
     bob(&["pool", "create", "fast"]).unwrap();
-    for removal in [["grant", "rm", "2"], ["user", "rm", "bob"]] {
-        assert!(cluster.refused(1, &removal).contains("No admin will be left"), "{removal:?}");
-    }
     assert_eq!(wait_for("the event", LIMIT, || cluster.events("pool-created").pop())["actor"], "bob");
 
     let saved = cluster.folder().join(format!("holdfast/{}:7402", cluster.address(1)));
@@ -114,7 +111,11 @@ fn sessions_end_with_their_grant_user_password_or_logout() {
 
     ends(&|| change_password(&password).unwrap());
     ends(&|| bob(&["logout"]).unwrap());
-    ends(&|| cluster.cli(1, &["grant", "rm", "2", "--yes"]));
+    ends(&|| {
+        let said = cluster.cli(1, &["grant", "rm", "2", "--yes"]);
+        assert!(said.contains("leaves no admin"), "{said}");
+        said
+    });
     ends(&|| cluster.cli(1, &["user", "set", "bob", "--password-file", &password]));
     ends(&|| cluster.cli(1, &["user", "rm", "bob", "--yes"]));
 

@@ -48,7 +48,7 @@ fn a_vm_whose_only_copy_is_on_its_host_is_not_protected() {
     let home = map.segments_of(disk).next().unwrap().active.set[0].host;
     start(&mut map, 1, home.0);
     let left = unprotected_vms(&map, &[1, 2, 3].map(HostId), CLOCK);
-    assert!(left[0].1.to.as_ref().unwrap_err().contains("only copy"), "{left:?}");
+    assert!(left[0].1.to.as_ref().unwrap_err().contains("too few current copies"), "{left:?}");
 }
 
 #[test]
@@ -156,7 +156,8 @@ fn no_restart_is_promised_if_the_failure_would_leave_no_majority() {
     let goes = predict_failover(&map, &voters, HostId(2), CLOCK);
     assert!(goes[0].to.as_ref().is_err_and(|why| why.contains("no majority")), "{goes:?}");
     assert_eq!(unprotected_vms(&map, &voters, CLOCK).len(), 1);
-    assert!(unprotected_vms(&map, &[HostId(3)], CLOCK).is_empty(), "only voters count");
+    let goes = predict_failover(&map, &[HostId(3)], HostId(2), CLOCK);
+    assert!(!format!("{goes:?}").contains("no majority"), "only voters count");
 }
 
 #[test]

@@ -399,8 +399,16 @@ fn an_nbd_client_has_no_other_path_even_beside_a_multipath_initiator() {
 fn another_host_in_maintenance_counts_as_off_during_a_reboot() {
     let mut map = Site::new("a||", UpdateTerms::default()).rig.map;
     let downtime = |map: &holdfast_cluster::ClusterMap| {
-        let (voters, clients, nbd_volumes) = (&[1, 2, 3].map(HostId), Some([].into()), [].into());
-        UpdateFacts { map, clock: CLOCK, voters, problem: None, clients, nbd_volumes }.downtime(HostId(2))
+        let voters = &[1, 2, 3].map(HostId);
+        UpdateFacts {
+            map,
+            clock: CLOCK,
+            voters,
+            problem: None,
+            clients: Some([].into()),
+            nbd_volumes: [].into(),
+        }
+        .downtime(HostId(2))
     };
     assert_eq!(downtime(&map), [""; 0]);
 

@@ -140,11 +140,11 @@ fn an_image_is_cloned_only_if_the_clone_is_as_safe_as_requested() {
 
 #[test]
 fn an_image_with_lost_blocks_gives_no_vm() {
-    use holdfast_cluster::{Command, HostCommand, VolumeCommand};
     let mut map = Rig::new("||", "").map;
-    let (name, pool) = ("image-os".into(), "default".into());
-    let make = VolumeCommand::Create { name, size: MIB, copies: 1, pool, created: crate::common::CLOCK };
-    crate::common::must_apply(&mut map, Command::Volume(make));
+    let name = "image-os".into();
+    let pool = DEFAULT_POOL.into();
+    let make = VolumeCommand::Create { name, size: MIB, copies: 1, pool, created: CLOCK };
+    must_apply(&mut map, Command::Volume(make));
     let volume = map.volume_named("image-os").unwrap().id;
     map.images.insert("os".into(), Image { volume, ..Image::default() }.into());
     let request = Creation { image: image("os", None), overcommit: true, copies: Some(1), ..creation() };
@@ -152,12 +152,9 @@ fn an_image_with_lost_blocks_gives_no_vm() {
 
     let host = map.segments_of(volume).next().unwrap().members[0].host;
     let down = HostCommand::Down { host, incarnation: map.hosts[&host].incarnation };
-    crate::common::must_apply(&mut map, Command::Host(down));
-    crate::common::must_apply(&mut map, Command::Host(HostCommand::Lost { host, accept_loss: true }));
-    crate::common::must_apply(
-        &mut map,
-        Command::Volume(VolumeCommand::Salvage { volume, now: crate::common::CLOCK }),
-    );
+    must_apply(&mut map, Command::Host(down));
+    must_apply(&mut map, Command::Host(HostCommand::Lost { host, accept_loss: true }));
+    must_apply(&mut map, Command::Volume(VolumeCommand::Salvage { volume, now: CLOCK }));
     assert!(format!("{:?}", create(&map, &request)).contains("ImageWithLostBlocks"));
 }
 

@@ -171,9 +171,10 @@ impl Repository<'_> {
         let target = self.name.to_owned();
         let request = request.clone();
         let devices = devices::Devices::ask(self.shared, &map).await;
-        let listed = match request.force {
-            true => Vec::new(),
-            false => self.ask::<crate::listing::Listing>(Operation::ListReadable).await?.readable,
+        let may_delete = !request.force && map.backup_policies.values().any(|policy| policy.target == target);
+        let listed = match may_delete {
+            true => self.ask::<crate::listing::Listing>(Operation::ListReadable).await?.readable,
+            false => Vec::new(),
         };
 
         let planned = tokio::task::spawn_blocking(move || {

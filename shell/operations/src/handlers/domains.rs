@@ -107,7 +107,8 @@ pub(super) async fn domains_changed(cx: &Context, before: &ClusterMap) -> Domain
     let plan = view::domains::plan(&after);
     let mut losses = Vec::from_iter(plan.iter().flat_map(|plan| plan.sentences.clone()));
 
-    let (old, new) = (before.default_copies(), after.default_copies());
+    let old = before.default_copies();
+    let new = after.default_copies();
     losses.extend((new != old).then(|| format!("New volumes get {new} copies instead of {old}.")));
     DomainsChanged { losses, plan }
 }

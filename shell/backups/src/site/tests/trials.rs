@@ -150,7 +150,7 @@ fn the_plan_says_that_the_site_spread_over_its_domains() {
 }
 
 #[test]
-fn the_plan_names_the_vm_whose_backups_a_policy_of_the_new_cluster_would_delete() {
+fn the_plan_names_the_vm_whose_adopted_backups_a_policy_would_delete() {
     let mut old = site(1, 128, 1 << 30);
     let backups = back_up_all_vms(&mut old, 0);
     let scheduled = |day: u64| holdfast_backup_core::Backup {
@@ -162,7 +162,9 @@ fn the_plan_names_the_vm_whose_backups_a_policy_of_the_new_cluster_would_delete(
     };
 
     let mut new = cluster(2, 1);
-    new.backup_targets.get_mut(TARGET).unwrap().make_mut().had_backups = true;
+    let target = new.backup_targets.get_mut(TARGET).unwrap().make_mut();
+    target.had_backups = true;
+    target.adopted.make_mut().predecessors.insert(old.cluster.to_string(), u64::MAX);
     let given = serde_json::json!({ "every_seconds": 86400, "keep": 2 });
     let schedule = holdfast_host::view::schedules::cluster_schedule(serde_json::from_value(given).unwrap());
     let all_vms_except = Some(BTreeSet::new());
