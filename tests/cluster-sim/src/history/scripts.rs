@@ -33,11 +33,11 @@ impl History {
         self.conclude(&[])
     }
 
-    /// Shows that the second host in maintenance is not called safe, and that no failover is promised while it is disarmed.
+    /// Shows that no failover is promised while it is disarmed, and that the second host in maintenance is not called safe.
     fn test_predictions(&mut self) -> Result<()> {
         self.populate_evenly(false)?;
-        self.compare_maintenance(&[0, 1])?;
-        self.compare_failover(2, true)
+        self.compare_failover(2, true)?;
+        self.compare_maintenance(&[0, 1])
     }
 
     fn wait(&mut self, seconds: u64) -> Result<()> {
