@@ -2,7 +2,7 @@
 
 use holdfast_backup::{DiskWriter, Error, PART_BYTES, Piece, Reader, Repository, ranges};
 use holdfast_cluster::{RestorePoint, RestoreState};
-use holdfast_worker::{Nbd, Report, overwrite, report_progress, send, volume_error};
+use holdfast_worker::{Nbd, Report, RestoredDisk, overwrite, report_progress, send, volume_error};
 use std::io;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -10,19 +10,18 @@ use std::time::{Duration, Instant};
 /// Time between two reports of the restore's position. Each report changes the cluster map.
 const POINT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Copies disks of a backup into volumes, and returns the final progress. Each item of `disks` is a disk's position in the
-/// backup, with the NBD export of its volume.
+/// Copies disks of a backup into volumes, and returns the final progress.
 ///
 /// The restore resumes at `state.point`, and reports its progress so that a later attempt can resume too. A piece is a
 /// range of a disk with its data.
 pub(super) fn run(
     repository: &Repository,
     backup: &str,
-    disks: &[(usize, String)],
+    disks: &[RestoredDisk],
     state: &RestoreState,
 ) -> Result<RestorePoint, Error> {
     let reader = repository.reader(backup, report_progress)?;
-    let sizes = disks.iter().map(|(position, _)| Ok(reader.disk(*position)?.size));
+    let sizes = disks.iter().map(|disk| Ok(reader.disk(disk.position)?.size));
     let sizes: Vec<u64> = sizes.collect::<Result<_, Error>>()?;
 
     let mut point = state.point.clone();
@@ -30,7 +29,7 @@ pub(super) fn run(
     // If the daemon is gone, the closed input ends this process.
     let report = |point: &RestorePoint| _ = send(&Report::Restored(point.clone()));
 
-    while let Some((position, export)) = disks.get(point.disk) {
+    while let Some(RestoredDisk { position, export, has_content }) = disks.get(point.disk) {
         let disk = reader.disk(*position)?;
         let mut volume = Nbd::connect(export).map_err(volume_error)?;
 
@@ -48,7 +47,7 @@ pub(super) fn run(
             );
             lost.sort_by_key(|range| range.start);
 
-            write(&mut volume, piece, state.in_place.is_some()).map_err(volume_error)?;
+            write(&mut volume, piece, *has_content).map_err(volume_error)?;
             // An acknowledged write is durable.
             point.offset = end;
             lost.into_iter().for_each(|range| point.lose(range));
@@ -101,8 +100,8 @@ impl DiskWriter for NewVolume<'_> {
     }
 }
 
-fn write(volume: &mut Nbd, piece: Piece, is_in_place: bool) -> io::Result<()> {
-    if !is_in_place {
+fn write(volume: &mut Nbd, piece: Piece, has_content: bool) -> io::Result<()> {
+    if !has_content {
         return piece.write_to(&mut NewVolume(volume));
     }
     match piece.data {

@@ -3,7 +3,7 @@
 
 use crate::HostIndex;
 use crate::migration::PlannedMigration;
-use crate::outage::Outage;
+use crate::outage::{Outage, lacks_majority};
 use crate::promise::{hosts_without_domain, working_domains};
 use crate::vms::is_held_by_disarming;
 use crate::waiting::keeps_room;
@@ -76,10 +76,8 @@ pub fn predict_failover(
         hosts.refuges.plan(map, domain);
     }
     let vms = vms_by_host(&hosts).remove(&host).unwrap_or_default();
-    let outage = Outage::of(map, voters, &[host]);
-    restart(hosts.without(&[host]), vms, Some((FailureUnit::Host(host), outage)), clock)
-        .map(planned)
-        .collect()
+    let failure = Failure::of(map, voters, FailureUnit::Host(host));
+    restart(hosts.without(&[host]), vms, Some(failure), clock).map(planned).collect()
 }
 
 /// The predicted effects of a failure domain's loss.
@@ -104,36 +102,49 @@ pub fn predict_domain_loss(
 
     let hosts = HostIndex::with_waiting_placed(map);
     let vms = vms_on(&vms_by_host(&hosts), &failed);
-    let failure = Some((FailureUnit::Domain(domain), outage.clone()));
+    let failure = Some(Failure::of(map, voters, FailureUnit::Domain(domain)));
     let vms = restart(hosts.without(&failed), vms, failure, clock).map(planned).collect();
     DomainLoss { hosts: failed, keeps_majority: !outage.lacks_majority, stopped: outage.stopped, vms }
 }
 
-/// The unit that has failed, with its outage. `None` examines only the capacity.
-type Failure<'a> = Option<(FailureUnit<'a>, Outage)>;
-
-/// Returns the reason why the scheduler would not start the VM, whatever room the other hosts have.
-fn obstacle_to_start(failure: &Failure, hosts: &HostIndex, vm: &Vm, clock: UnixSeconds) -> Option<String> {
-    let (unit, outage) = failure.as_ref()?;
-    if outage.lacks_majority {
-        return Some(format!("the control plane would have no majority without this {}", unit.noun()));
-    }
-    if is_held_by_disarming(hosts.map, vm, clock) {
-        return Some("high availability is disarmed; `holdfast ha arm` ends that".into());
-    }
-
-    let host = hosts.source_of(vm).filter(|_| hosts.pinned_host(vm).is_none())?;
-    needs_confirmation(hosts.map, host, vm).then(|| {
-        let name = hosts.map.host_name(host);
-        format!("its guest may keep running, so it waits for `holdfast host confirm-off {name}`")
-    })
+/// The effects of a failure on VMs, apart from the loss of capacity.
+struct Failure<'a> {
+    unit: FailureUnit<'a>,
+    hosts: Vec<HostId>,
+    lacks_majority: bool,
 }
 
-/// Returns the reason why a new process of the VM would wait for its disks.
-fn obstacle_to_run(failure: &Failure, map: &ClusterMap, vm: &Vm) -> Option<String> {
-    let (unit, outage) = failure.as_ref()?;
-    let is_stopped = needed_volumes(map, vm).any(|volume| outage.stopped.contains(&volume));
-    is_stopped.then(|| format!("some of its data has too few current copies outside this {}", unit.noun()))
+impl<'a> Failure<'a> {
+    fn of(map: &ClusterMap, voters: &[HostId], unit: FailureUnit<'a>) -> Self {
+        let hosts = unit.hosts(map);
+        Self { unit, lacks_majority: lacks_majority(map, voters, &hosts), hosts }
+    }
+
+    /// Returns the reason why the scheduler would not start the VM, whatever room the other hosts have.
+    fn obstacle_to_start(&self, hosts: &HostIndex, vm: &Vm, clock: UnixSeconds) -> Option<String> {
+        if self.lacks_majority {
+            return Some(format!(
+                "the control plane would have no majority without this {}",
+                self.unit.noun()
+            ));
+        }
+        if is_held_by_disarming(hosts.map, vm, clock) {
+            return Some("high availability is disarmed; `holdfast ha arm` ends that".into());
+        }
+
+        let host = hosts.source_of(vm).filter(|_| hosts.pinned_host(vm).is_none())?;
+        needs_confirmation(hosts.map, host, vm).then(|| {
+            let name = hosts.map.host_name(host);
+            format!("its guest may keep running, so it waits for `holdfast host confirm-off {name}`")
+        })
+    }
+
+    /// Returns the reason why a new process of the VM would wait for its disks.
+    fn obstacle_to_run(&self, map: &ClusterMap, vm: &Vm) -> Option<String> {
+        let is_stopped = needed_volumes(map, vm).any(|volume| map.is_stopped_by(volume, &self.hosts));
+        is_stopped
+            .then(|| format!("some of its data has too few current copies outside this {}", self.unit.noun()))
+    }
 }
 
 /// Returns the VM's disks and CD-ROMs, and the volumes from which they inherit blocks.
@@ -153,7 +164,7 @@ pub fn unprotected_vms(
     let hosts = with_kept_room(map);
     let running = vms_by_host(&hosts).into_iter().filter(|(host, _)| is_running(map, *host));
     let left_by = |(host, vms)| {
-        let failure = Some((FailureUnit::Host(host), Outage::of(map, voters, &[host])));
+        let failure = Some(Failure::of(map, voters, FailureUnit::Host(host)));
         let restarts = restart(hosts.without(&[host]), vms, failure, clock);
         restarts.filter(is_left_behind).map(move |left| (host, planned(left)))
     };
@@ -234,22 +245,23 @@ fn vms_by_host<'a>(hosts: &HostIndex<'a>) -> BTreeMap<HostId, Vec<&'a Vm>> {
 type Restart<'a> = (&'a Vm, Result<HostId, String>, Option<&'a str>);
 
 /// Places the VMs in the scheduler's order. Each VM can use only the memory that the earlier VMs have left free.
+/// Without a `failure`, only the capacity is examined.
 fn restart<'a>(
     mut hosts: HostIndex<'a>,
     mut vms: Vec<&'a Vm>,
-    failure: Failure<'a>,
+    failure: Option<Failure<'a>>,
     clock: UnixSeconds,
 ) -> impl Iterator<Item = Restart<'a>> {
     vms.sort_by_cached_key(|vm| hosts.start_rank(vm));
     vms.into_iter().map(move |vm| {
-        if let Some(why) = obstacle_to_start(&failure, &hosts, vm, clock) {
+        if let Some(why) = failure.as_ref().and_then(|it| it.obstacle_to_start(&hosts, vm, clock)) {
             return (vm, Err(why), None);
         }
 
         // A VM whose disks wait takes its room all the same.
         let to = hosts.place(vm, clock).inspect(|host| hosts.start(vm, *host));
         let to = to.or_else(|reason| hosts.keep_room(vm, reason));
-        if let Some(why) = obstacle_to_run(&failure, hosts.map, vm) {
+        if let Some(why) = failure.as_ref().and_then(|it| it.obstacle_to_run(hosts.map, vm)) {
             return (vm, Err(why), None);
         }
         let breaks = to.as_ref().ok().and_then(|to| hosts.wishes(vm).broken_at(*to));

@@ -19,10 +19,7 @@ pub struct Outage {
 impl Outage {
     /// Returns the effects of the absence of `hosts`, in addition to those that are away now.
     pub fn of(map: &ClusterMap, voters: &[HostId], hosts: &[HostId]) -> Self {
-        Self {
-            lacks_majority: 2 * responding_voters(map, voters, hosts) <= voters.len(),
-            stopped: map.volumes_stopped_by(hosts),
-        }
+        Self { lacks_majority: lacks_majority(map, voters, hosts), stopped: map.volumes_stopped_by(hosts) }
     }
 
     /// Returns the effects of switching off `host`. The other hosts in maintenance count as off.
@@ -51,7 +48,11 @@ fn others_in_maintenance(map: &ClusterMap, host: HostId) -> Vec<HostId> {
 
 /// Returns true if more than half of the `voters` would still respond and write without `host`.
 pub fn has_majority_without(map: &ClusterMap, voters: &[HostId], host: HostId) -> bool {
-    hosts_needed_without(map, voters, host) == 0
+    !lacks_majority(map, voters, &[host])
+}
+
+pub(crate) fn lacks_majority(map: &ClusterMap, voters: &[HostId], failed: &[HostId]) -> bool {
+    2 * responding_voters(map, voters, failed) <= voters.len()
 }
 
 /// Returns the number of new voters that give the running ones a majority without `host`.

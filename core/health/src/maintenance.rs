@@ -1,35 +1,46 @@
 //! Tells the expected effects of a host's maintenance from those of a fault.
 
 use crate::find::{HealthFacts, MAINTENANCE_SECONDS};
+use core::cell::LazyCell;
 use holdfast_alarm::{Code, Problem, Severity};
+use holdfast_cluster::{ClusterMap, DiskState};
 
 /// Makes missing copies informational while hosts in maintenance are their only cause, for as long as those hosts' own
 /// absence is. They still count for the health. An alarm that is already a warning stays one.
 pub(crate) fn excuse(facts: &HealthFacts<'_>, problems: &mut [Problem]) {
     let map = facts.map;
-    let is_planned = |host| map.is_in_maintenance(host) && !map.is_lost(host);
     // An update has its own rules, and a shorter patience.
-    if map.updating_host().is_some() || !map.in_maintenance().any(is_planned) {
+    if map.updating_host().is_some() || map.in_maintenance().next().is_none() {
         return;
     }
 
     let is_about_copies =
-        |problem: &Problem| problem.code == Code::CopiesMissing || problem.code == Code::CopiesUnplaceable;
-    let has_other_cause = core::cell::LazyCell::new(|| {
-        let mut unreachable = map.segments.count_by_member().keys().filter(|copy| !map.reachable(copy));
-        unreachable.any(|copy| !is_planned(copy.host) || map.is_responsive(copy.host))
-    });
-
+        |problem: &Problem| matches!(problem.code, Code::CopiesMissing | Code::CopiesUnplaceable);
+    let is_sole_cause = LazyCell::new(|| is_sole_cause(map));
     for problem in problems.iter_mut().filter(|it| is_about_copies(it)) {
         let mut alarms = map.alarms.iter().flat_map(|registry| registry.active());
         let is_serious = alarms.find(|alarm| alarm.key() == problem.key()).is_some_and(|alarm| {
             alarm.severity > Severity::Info || facts.now.0.abs_diff(alarm.raised.0) >= MAINTENANCE_SECONDS
         });
-        if !is_serious && !*has_other_cause {
+        if !is_serious && *is_sole_cause {
             problem.severity = Severity::Info;
             problem.advice = "the copies catch up when the hosts in maintenance run again".into();
         }
     }
+}
+
+/// Returns true if a host in maintenance is away or catching up, and nothing else keeps a copy from being current.
+fn is_sole_cause(map: &ClusterMap) -> bool {
+    let is_planned = |host| map.is_in_maintenance(host) && !map.is_lost(host);
+    let is_away = |host| is_planned(host) && !map.is_responsive(host);
+    let mut unreachable = map.segments.count_by_member().keys().filter(|copy| !map.reachable(copy));
+    let has_other_cause = unreachable.any(|copy| !is_away(copy.host))
+        || map.disks.values().any(|disk| disk.is_evacuating || disk.state == DiskState::Full);
+
+    let mut learners = map
+        .unsettled_segments()
+        .flat_map(|info| info.members.iter().filter(|it| !info.active.set.contains(it)));
+    !has_other_cause && (map.in_maintenance().any(is_away) || learners.any(|copy| is_planned(copy.host)))
 }
 
 #[cfg(test)]
@@ -102,7 +113,11 @@ mod tests {
         other_host.hosts.get_mut(&HostId(3)).unwrap().state = HostState::Down;
         let mut other_disk = map.clone();
         other_disk.disks.get_mut(&DiskId(3)).unwrap().state = DiskState::Failed;
-        assert!(!is_quiet(&other_host, 0) && !is_quiet(&other_disk, 0));
+        let mut evacuating = map.clone();
+        evacuating.disks.get_mut(&DiskId(3)).unwrap().is_evacuating = true;
+        let mut running = map.clone();
+        running.hosts.get_mut(&HostId(2)).unwrap().state = HostState::Up;
+        assert_eq!([other_host, other_disk, evacuating, running].map(|map| is_quiet(&map, 0)), [false; 4]);
 
         let alarm = holdfast_alarm::Alarm::new(1, missing_copies(&map, 0), UnixSeconds(0));
         map.alarms.get_or_insert_default().make_mut().alarms.insert(1, alarm.into());

@@ -106,6 +106,26 @@ impl Description {
         (Some(vm), all)
     }
 
+    /// Returns true if the VM had the firmware, the buses and the boot disk that it had `later`. Its `disks` and its
+    /// `boot_disk` are given by their identities.
+    pub(crate) fn has_hardware_of(
+        &self,
+        later: &Blueprint,
+        disks: &BTreeMap<String, Disk>,
+        boot_disk: Option<&String>,
+    ) -> bool {
+        let Some(vm) = &self.vm else { return true };
+        let mut stored = self.identities.iter().zip(&vm.disks);
+        let first =
+            self.gaps.iter().find(|gap| gap.index == 0).map(|gap| &gap.identity).or(self.identities.first());
+
+        vm.has_firmware_of(later)
+            && stored.all(|(identity, disk)| {
+                disks.get(identity).is_none_or(|it| it.settings.bus == disk.settings.bus)
+            })
+            && boot_disk.is_none_or(|identity| first == Some(identity))
+    }
+
     /// Gives the VM's disks the settings that they had later, which `later` has by their identities.
     pub(crate) fn take_disk_settings(&mut self, later: &BTreeMap<String, Disk>) {
         let stored = self.identities.iter().zip(self.vm.iter_mut().flat_map(|vm| &mut vm.disks));

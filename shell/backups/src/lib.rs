@@ -4,6 +4,7 @@
 mod damage;
 pub mod disks;
 pub mod folders;
+mod footprint;
 pub mod handlers;
 mod images;
 mod listing;
@@ -148,6 +149,9 @@ pub struct Description {
     /// The [`ClusterMap::uncounted_bytes`] of each disk.
     #[serde(default)]
     pub uncounted_bytes: Vec<u64>,
+    /// The space of each disk, if it is known.
+    #[serde(default)]
+    pub footprints: Vec<Option<footprint::Footprint>>,
     /// The names of the VM's disks that a policy has left out.
     #[serde(default)]
     pub excluded: Vec<String>,

@@ -73,7 +73,9 @@ impl<'a> Namesakes<'a> {
 
     /// Returns true if `name` belongs to another object than the one whose backups have the owner `of`.
     fn has_other(&self, subject_type: SubjectType, name: &str, of: &str) -> bool {
+        let heir = self.map.heirs.get(of).and_then(|heir| self.map.name_of(heir.subject));
         match subject_type {
+            _ if heir == Some(name) => false,
             SubjectType::Vm => vm_history(of).zip(self.vms.get(name)).is_some_and(|(then, now)| then != *now),
             SubjectType::Volume => self.volumes.get(name).is_some_and(|id| {
                 let identity = of.split_once('.').map(|(_, identity)| identity);

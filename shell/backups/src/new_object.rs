@@ -6,6 +6,7 @@ use holdfast_api::backups::RestoreBackup;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::Manifest;
 use holdfast_cluster::{ClusterMap, DEFAULT_POOL, Format, NewDisk, ObjectType, Restored, follow_owner};
+use holdfast_director::divergence::Copying;
 use holdfast_director::new_vm::pool_and_copies;
 use holdfast_vms::blueprint::Identity;
 
@@ -106,4 +107,34 @@ pub fn restored(
     // Only a VM that keeps its identity also keeps those of its disks.
     let identities = originals.iter().map_while(|&old| old?.identity.clone().filter(|_| !is_copy)).collect();
     Ok(Restored::Vm(new.into(), positions, blueprint.hardware, identities))
+}
+
+/// Says how the object `new` differs from the original of its backup.
+pub fn differences(
+    map: &ClusterMap,
+    manifest: &Manifest,
+    new: &Restored,
+    request: &RestoreBackup,
+) -> Vec<String> {
+    let name = match new {
+        Restored::Vm(vm, ..) => &vm.name,
+        Restored::Volume(disk, _) | Restored::FormerClone(disk, ..) => &disk.name,
+        Restored::Image(_) => return Vec::new(),
+    };
+    let mut found = vec![Copying::Backup.general_warning(name)];
+
+    let blueprint = serde_json::from_str::<Description>(&manifest.description).ok().and_then(|it| it.vm);
+    let Some(blueprint) = blueprint else { return found };
+    if request.disk.is_some() {
+        found.push(
+            "A guest sees a single restored disk under a new serial number. A restore in place keeps it."
+                .into(),
+        );
+    } else if let Some(other) = map.vms.values().find(|vm| blueprint.clashes_with(vm)) {
+        found.push(format!(
+            "{name} gets a new UUID and new MAC addresses, and no tags, because {} has those of the backup.",
+            other.name
+        ));
+    }
+    found
 }

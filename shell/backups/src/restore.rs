@@ -14,7 +14,7 @@ use holdfast_types::{DiskRole, SnapshotKind, VolumeId};
 use holdfast_vms::images;
 use holdfast_vms::images::sources::Offers;
 use holdfast_vms::snapshots::{take, timed_name};
-use holdfast_worker::Operation;
+use holdfast_worker::{Operation, RestoredDisk};
 use serde::de::DeserializeOwned;
 use std::ops::Range;
 use std::sync::Arc;
@@ -104,6 +104,11 @@ impl Repository<'_> {
             let mut need = SpaceNeed::default();
             for &(volume, position) in volumes {
                 need.add_ranges(volume, ranges.get(usize::from(position)).into_iter().flatten().cloned());
+                let bytes = description.bytes_needed(position, map.is_clone(volume));
+                bytes
+                    .filter(|_| state.in_place.is_none())
+                    .into_iter()
+                    .for_each(|bytes| need.limit(volume, bytes));
             }
 
             // A restore in place overwrites existing volumes, so keep their content in a snapshot first.
@@ -125,23 +130,20 @@ impl Repository<'_> {
             space::claim(self.shared, task, need).await?;
         }
 
-        // Write the data. An error names the command that brings the former content back, if there is one.
-        let write = |map: &ClusterMap, state| {
-            let disk =
-                |&(volume, position): &(VolumeId, u16)| Ok((position.into(), task_export(map, volume)?));
+        // Write the data.
+        let write = |map: &ClusterMap, state: RestoreState| {
+            let disk = |&(volume, position): &(VolumeId, u16)| {
+                let has_content = state.in_place.is_some() || map.is_clone(volume);
+                Ok(RestoredDisk { position: position.into(), export: task_export(map, volume)?, has_content })
+            };
             let disks = volumes.iter().map(disk).collect::<Result<_, ApiError>>()?;
             Ok(Operation::Restore { backup: backup.into(), disks, state: Box::new(state) })
         };
         let (newest_map, _) = self.own_restore(task).await?;
         let former = newest_map.content_before_overwrite(volumes.iter().map(|(volume, _)| *volume));
         let snapshot = former.and_then(|id| newest_map.snapshot(id)).map(|snapshot| snapshot.name.clone());
-        let undo = former.and_then(|id| newest_map.rollback_command(id));
         drop(newest_map);
-        let RestorePoint { lost, lost_bytes, .. } =
-            self.persist(task, write).await.map_err(|error| match &undo {
-                Some(undo) => ApiError::new(error.kind, format!("{error}; `{undo}` undoes this restore")),
-                None => error,
-            })?;
+        let RestorePoint { lost, lost_bytes, .. } = self.persist(task, write).await?;
 
         let new_vm = map.vms.values().find(|vm| vm.creation_task == Some(task)).map(|vm| &**vm);
         if new_vm.is_some() {

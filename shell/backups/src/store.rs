@@ -2,6 +2,7 @@
 //!
 //! The snapshots of the last backup stay. The storage tells what has changed since, whatever happened to the VM.
 
+use super::footprint::Footprint;
 use super::images::StoredImage;
 use super::{Description, IMAGE_OWNER, Repository, SCHEDULED_SOURCE, VM_OWNER};
 use holdfast_api::backups::{BackupReport, LostRange};
@@ -296,7 +297,11 @@ impl Repository<'_> {
         };
 
         let owner = owner(map, subject);
-        let description = describe(map, subject, ids, &disks)?;
+        let mut description = describe(map, subject, ids, &disks)?;
+        for id in ids {
+            description.footprints.push(Footprint::measure(self.shared, map, *id).await);
+        }
+
         Ok(Source {
             name: description.name.clone(),
             source: format!(

@@ -256,6 +256,12 @@ impl Volume {
                 let partial = false;
                 let (name, request) = clone.into_request(partial);
                 let volume = context.send(&CLONE_VOLUME, &name, &request)?;
+                if volume.lost_segments > 0 {
+                    let name = &volume.name;
+                    output::warnings(&[format!(
+                        "{name} may inherit lost blocks; `holdfast volume losses {name}` lists them."
+                    )])?;
+                }
                 changed(context, &volume, "is created")
             }
             Volume::Flatten { name } => snapshot::flatten(context, &name),

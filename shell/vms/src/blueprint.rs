@@ -245,6 +245,13 @@ impl Blueprint {
         self.start_order.clone_from(&later.start_order);
     }
 
+    /// Returns true if `other` has the same settings among those that [`Self::take_settings_of`] keeps.
+    pub fn has_firmware_of(&self, other: &Blueprint) -> bool {
+        let mut merged = self.clone();
+        merged.take_settings_of(other);
+        merged.settings == other.settings
+    }
+
     /// Returns true if `other` describes a predecessor in the start order.
     pub fn starts_after(&self, other: &Blueprint) -> bool {
         self.start_order

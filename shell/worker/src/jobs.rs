@@ -113,8 +113,8 @@ pub enum Operation {
     DataRanges { backup: String, checked: Vec<usize> },
     /// Stores a backup, and returns `(Backup, Statistics)`.
     Store(Box<Source>),
-    /// Writes each disk, given by its position, to an export: `RestorePoint`.
-    Restore { backup: String, disks: Vec<(usize, String)>, state: Box<RestoreState> },
+    /// Writes each disk to its export: `RestorePoint`.
+    Restore { backup: String, disks: Vec<RestoredDisk>, state: Box<RestoreState> },
     /// Reads a backup back, and compares its disks with exports if there are any: `()`.
     Verify { backup: String, expected: Option<Vec<ExpectedDisk>> },
     /// Removes backups, and returns `()`.
@@ -156,6 +156,15 @@ pub struct SourceDisk {
     pub missing: Vec<Range<u64>>,
     /// Ascending byte ranges that are known to read as zeros.
     pub empty: Vec<Range<u64>>,
+}
+
+/// A disk of a backup, with the volume that gets its content.
+#[derive(Serialize, Deserialize)]
+pub struct RestoredDisk {
+    pub position: usize,
+    pub export: String,
+    /// False if the volume reads as zeros. Otherwise only the blocks that differ are written.
+    pub has_content: bool,
 }
 
 /// A snapshot with which a disk of a backup is compared.

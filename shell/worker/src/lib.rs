@@ -13,7 +13,7 @@ mod rollback;
 pub use holdfast_nbd_client::Nbd;
 pub use jobs::{
     Assignment, Ended, ExpectedDisk, GuestDevices, Operation, Priority, Protocol, Report, RepositoryJob,
-    Source, SourceDisk, VolumeJob, VolumeRollback,
+    RestoredDisk, Source, SourceDisk, VolumeJob, VolumeRollback,
 };
 pub use rollback::overwrite;
 

@@ -218,3 +218,48 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     switch(&mut old, &mut new);
     assert!(new.refused(1, &["backup", "prune", "--now"]).contains("has adopted the backups"));
 }
+
+/// The disk has room for the image only a few times, and for the scattered volume only in its own extents.
+#[test]
+fn clones_of_an_image_and_scattered_writes_fit_back_onto_the_same_disk() {
+    const MIB_BLOCKS: u64 = 256;
+    let start = || {
+        let cluster = Cluster::with(Options { volume: "8M".into(), ..Options::new(1) });
+        cluster.wait_for_snapshots();
+        cluster.run(1, "volume rm demo --now --yes");
+        cluster
+    };
+    let mut old = start();
+    let repository = old.folder().join("repo");
+    add_cheap_target(&old, "nas", &repository);
+
+    old.run(1, "vm create base --disk 1G --memory 128M");
+    old.run(1, "volume create scattered --size 1G");
+    for part in 0..100 {
+        let first = part * 4 * MIB_BLOCKS;
+        ["base", "scattered"].into_iter().for_each(|volume| old.fill(volume, first..first + 1, 1));
+    }
+    old.run(1, "image add gold --from-vm base");
+    old.run(1, "vm rm base --now --yes");
+    old.run(1, "vm create gold web --count 3");
+    old.fill("web-1", 1..2, 2);
+    old.open(1, "web-2").trim(0, 4 << 20).expect("a discard");
+    for subject in ["image:gold", "scattered", "web-1", "web-2", "web-3"] {
+        old.run(1, &format!("backup create {subject}"));
+    }
+    old.run(1, "backup describe");
+    let used = old.allocated(1);
+    old.cut_power(1);
+
+    let new = start();
+    let target = json!({ "name": "nas", "location": repository, "password": PASSWORD });
+    new.post(1, "/v1/backup-targets", &target).expect("the target is added");
+    new.run(1, "backup restore --all --yes");
+    assert!(new.allocated(1) <= used + 4, "{} extents, and the site had {used}", new.allocated(1));
+
+    let second = 4 * MIB_BLOCKS..4 * MIB_BLOCKS + 1;
+    new.assert_content(1, "web-1", &[(0..1, 1), (1..2, 2), (second.clone(), 1)]);
+    new.assert_content(1, "web-2", &[(0..2, 0), (second.clone(), 1)]);
+    new.assert_content(1, "scattered", &[(0..1, 1), (1..2, 0), (second, 1)]);
+    assert!(!new.run(1, "backup ls").contains("has this name now"));
+}

@@ -250,6 +250,12 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     cluster.wait_alarm(1, "blocks-unreadable", "volume demo has");
     assert!(cluster.refused(1, &["volume", "flatten", "child"]).contains("inherits lost blocks"));
     assert!(cluster.allocated(1) < 32);
+    cluster.run(1, "volume snapshot create child own");
+    let back = cluster
+        .post(1, "/v1/volumes/child/snapshots/own/rollback", &json!({ "force": true }))
+        .expect("a task");
+    assert!(back["warnings"].to_string().contains("of this data are lost"), "{back}");
+    cluster.run(1, &format!("task wait {}", back["id"]));
 
     // A backup says what it lacks, and so does its restore.
     let report = cluster.json(1, &["backup", "create", VOLUME]);

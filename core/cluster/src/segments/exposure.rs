@@ -172,10 +172,20 @@ impl ClusterMap {
     pub fn volumes_stopped_by(&self, failed: &[HostId]) -> BTreeSet<VolumeId> {
         let all = self.segments.volumes().flat_map(|(_, segments)| segments.summaries());
         let hit = all.filter(|(summary, _)| summary.hosts().any(|host| failed.contains(&host)));
-        let stopped = hit.filter(|(_, info)| {
-            !self.continues(info, |hosts| hosts.filter(|it| !failed.contains(it)).count())
-        });
-        stopped.map(|(_, info)| info.key.segment.volume).collect()
+        hit.filter(|(_, info)| self.stops_without(info, failed))
+            .map(|(_, info)| info.key.segment.volume)
+            .collect()
+    }
+
+    /// Returns true if the volume is among [`Self::volumes_stopped_by`].
+    pub fn is_stopped_by(&self, volume: VolumeId, failed: &[HostId]) -> bool {
+        let mut hit =
+            self.segments.with_hosts(volume, 0, |hosts| hosts.iter().any(|host| failed.contains(host)));
+        hit.any(|info| self.stops_without(info, failed))
+    }
+
+    fn stops_without(&self, info: &SegmentInfo, failed: &[HostId]) -> bool {
+        !self.continues(info, |hosts| hosts.filter(|it| !failed.contains(it)).count())
     }
 
     /// Returns true if a segment outlasts a loss. `survivors` gets the hosts of a set's current copies, and counts

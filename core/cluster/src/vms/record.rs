@@ -112,7 +112,8 @@ pub struct Vm {
     /// True if the guest reaches only the private ranges of [`crate::UserNetwork`] from the built-in network, and only DNS
     /// at the name servers. A VM from before format 56 has the wide reach until an admin ends it.
     pub has_narrow_reach: bool,
-    /// The serial numbers that disks have kept from their originals. A disk gets its number again after it was detached.
+    /// The serial numbers of the present and former disks, once one has kept that of its original. A disk gets its number
+    /// again after it was detached.
     pub first_serial_numbers: alloc::collections::BTreeMap<VolumeId, u64>,
     /// The disk from which the running guest has booted, if another one has become the first since. Since format 56.
     pub booted_disk: Option<VolumeId>,

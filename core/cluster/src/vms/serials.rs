@@ -39,6 +39,11 @@ impl Vm {
 
         let first = self.first_serial_numbers.get(&volume).copied().filter(|number| !taken.contains(number));
         let number = first.or_else(|| (volume.0..).find(|number| !taken.contains(number)));
+        // Without kept numbers, each disk shows its ID, and none can collide.
+        if !self.first_serial_numbers.is_empty() {
+            self.first_serial_numbers.extend(number.map(|number| (volume, number)));
+        }
+
         for disk in self.spec.make_mut().disks.iter_mut().filter(|disk| disk.volume == volume) {
             // Formats before 56 have only the default, which stands for the volume's ID.
             disk.make_mut().serial_number = number.filter(|number| *number != volume.0).unwrap_or(0);

@@ -73,6 +73,22 @@ impl SpaceNeed {
         }
     }
 
+    /// Lowers the need of a volume to `bytes`, by the same share in each segment.
+    pub fn limit(&mut self, volume: VolumeId, bytes: u64) {
+        let Some(list) = self.extents.get_mut(&volume) else { return };
+        let total: u64 = list.iter().copied().map(u64::from).sum();
+        let wanted = total.min(extents(bytes).into());
+
+        // Rounding the running sum keeps the total exact.
+        let scaled = |sum: u64| (sum * wanted).div_ceil(total.max(1));
+        let mut before = 0;
+        for needed in list {
+            let after = before + u64::from(*needed);
+            *needed = (scaled(after) - scaled(before)) as u32;
+            before = after;
+        }
+    }
+
     /// Limits each segment's need to the extents that it lacks. This holds for volumes without snapshots.
     pub fn limit_to_unwritten(&mut self, map: &ClusterMap) {
         for (&volume, list) in &mut self.extents {
@@ -207,6 +223,11 @@ impl ClusterMap {
     pub fn uncounted_bytes(&self, volume: &Volume) -> u64 {
         let origin = self.origin_at(SnapshotId::live(volume.id)).and_then(|origin| self.snapshot(origin));
         origin.map_or(volume.space.uncounted_bytes, |origin| origin.size)
+    }
+
+    /// Returns true if the volume reads blocks from an origin.
+    pub fn is_clone(&self, volume: VolumeId) -> bool {
+        self.origin_at(SnapshotId::live(volume)).is_some()
     }
 
     /// Takes `need` from the free space of the disks, as their reports do after a task has written it. Only a prediction

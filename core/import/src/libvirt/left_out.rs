@@ -26,6 +26,32 @@ fn covered_children(element: &str) -> Option<&'static str> {
     })
 }
 
+/// Returns the attributes of an element that are imported, or that only concern libvirt and the old host. Returns `None`
+/// for an element whose attributes are all covered.
+fn covered_attributes(element: &str) -> Option<&'static str> {
+    Some(match element {
+        "vcpu" => "placement current",
+        "disk" => "type device snapshot model",
+        "interface" => "type managed",
+        "driver" => "name type cache io discard detect_zeroes queues iothread",
+        "target" => "dev bus tray managed",
+        _ => return None,
+    })
+}
+
+fn lost_attributes(parent: Node<'_>, node: Node<'_>) -> Vec<String> {
+    let element = node.tag_name().name();
+    let is_lost = move |name: &&str| {
+        covered_attributes(element).is_some_and(|all| all.split(' ').all(|known| known != *name))
+    };
+    let owner = if matches!(element, "driver" | "target") { parent } else { node };
+    node.attributes()
+        .map(|it| it.name())
+        .filter(is_lost)
+        .map(move |name| format!("the attribute {name} of {}", label(owner)))
+        .collect()
+}
+
 /// Describes everything in a domain that is not imported, except for removable media, the clock and UEFI variables.
 pub(super) fn list(domain: Node<'_>) -> Vec<String> {
     let mut found = Vec::new();
@@ -40,6 +66,7 @@ fn visit(parent: Node<'_>, found: &mut Vec<String>) {
         match node.tag_name().name() {
             name if covered.split(' ').any(|known| known == name) => {
                 found.extend(lost_detail(parent, node));
+                found.extend(lost_attributes(parent, node));
                 visit(node, found);
             }
             "hostdev" => found.push("a host device".into()),
@@ -106,6 +133,15 @@ fn lost_detail(parent: Node<'_>, node: Node<'_>) -> Option<String> {
             .attribute("type")
             .filter(|kind| *kind != "vnc")
             .map(|kind| format!("the display of type {kind}; it becomes VNC")),
+        "video"
+            if child(node, "model").and_then(|it| attribute(it, "acceleration", "accel3d"))
+                == Some("yes") =>
+        {
+            Some("3D acceleration".into())
+        }
+        "cpu" if node.attribute("mode") == Some("host-passthrough") => {
+            Some("the host's own CPU model; `holdfast vm set --cpu host` gives that".into())
+        }
         "video" => attribute(node, "model", "heads")
             .filter(|heads| *heads != "1")
             .map(|heads| format!("{heads} screens; it gets one")),
@@ -147,6 +183,11 @@ mod tests {
         for (devices, lost) in [
             ("<watchdog action='reset'/><serial/><input type='tablet'/><graphics type='vnc'/>", 0),
             ("<watchdog action='none'/><serial/><serial/><input type='evdev'/><graphics type='spice'/>", 4),
+            ("<disk><driver cache='none' error_policy='stop'/><target rotation_rate='1'/></disk>", 2),
+            (
+                "<interface trustGuestRxFilters='yes'/><video><model><acceleration accel3d='yes'/></model></video>",
+                2,
+            ),
             (
                 "<disk><boot order='1'/></disk><disk><boot order='3'/></disk><interface><boot order='2'/></interface>",
                 1,

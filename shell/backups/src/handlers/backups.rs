@@ -4,7 +4,7 @@ mod targets;
 
 use super::backup_policies::change_backups;
 use super::restores::restore_in_place;
-use crate::new_object::restored;
+use crate::new_object::{differences, restored};
 use crate::{Repository, begin_command, folders, losses};
 use holdfast_api::backup_policies::BackupChange;
 use holdfast_api::backups::{
@@ -21,7 +21,6 @@ use holdfast_cluster::{
     SingleCommand, Subject,
 };
 use holdfast_director::delegation::check_backup;
-use holdfast_director::divergence::Copying;
 use holdfast_events::{BackupAction, Object};
 use holdfast_host::events::object_of;
 use holdfast_host::rejection::{TypedResult, rejected};
@@ -247,10 +246,7 @@ async fn restore(
         }
         Restored::Image(image) => Object::Image(image.name.clone()),
     };
-    let warnings = match &to {
-        Object::Vm(name) | Object::Volume(name) => vec![Copying::Backup.general_warning(name)],
-        _ => Vec::new(),
-    };
+    let warnings = differences(&map, &manifest, &new, &request);
     let command = BackupCommand::Restore { target: target.clone(), backup, new, accept_loss, task, now };
 
     // Unless forced, refuse a restore after which the policies would delete backups of the VM. That check needs the

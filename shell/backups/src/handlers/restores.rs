@@ -217,5 +217,13 @@ pub(super) async fn restore_in_place(
         Err(error) => return Err(overwrite_refused(cx, subject, error).await),
     };
     cx.audit(BackupAction::Restoring { to: object_of(&map, subject), task: task.id, work });
-    Ok(task)
+
+    let kept = map
+        .volumes_of(subject)
+        .into_iter()
+        .filter(|id| !ids.contains(id))
+        .filter_map(|id| map.export_name(id));
+    let warnings =
+        kept.map(|disk| format!("Disk {disk} is not in the backup, and keeps its data.")).collect();
+    Ok(Task { warnings, ..task })
 }

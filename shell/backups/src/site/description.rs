@@ -46,6 +46,9 @@ pub(super) struct Object {
     /// The settings of a VM's disks, by their identities.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub disk_settings: BTreeMap<String, Disk>,
+    /// The identity of the disk from which a VM boots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_disk: Option<String>,
     /// The settings and the interfaces of a VM.
     pub machine: Option<Blueprint>,
     /// The name of the VM that has this volume as a disk.
@@ -189,6 +192,7 @@ fn objects(map: &ClusterMap) -> Vec<Object> {
         let settings = |(id, place)| (map.disk_identity(Some(vm), id), Disk::of(vm, id, place));
         Object {
             disk_settings: vm.attachments().map(settings).collect(),
+            boot_disk: vm.spec.disks.first().map(|disk| map.disk_identity(Some(vm), disk.volume)),
             priority: Some(vm.settings_at_start().priority),
             machine: Some(Blueprint::without_disks(vm)),
             ran: vm.wanted == DesiredState::Running,

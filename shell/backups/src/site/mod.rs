@@ -6,6 +6,7 @@ pub mod adoption;
 mod clients;
 mod description;
 pub mod devices;
+mod origins;
 mod parts;
 mod people;
 mod plan;

@@ -1,6 +1,7 @@
 //! Pairs the objects of a site's description with their backups, and puts them in the order of their restore.
 
 use super::description::{Chosen, Object};
+use super::origins::{self, Origin};
 use crate::new_object::restored;
 use crate::store::map_version;
 use crate::{Description, networks, subject_type_of};
@@ -23,6 +24,10 @@ pub(super) struct Part {
     pub here: Option<Subject>,
     /// The snapshot schedules of a VM's single disks, by the disks' identities.
     pub disk_schedules: BTreeMap<String, Schedule>,
+    /// The images from which a VM's disks were cloned, by the disks' positions in the backup.
+    pub origins: BTreeMap<u16, Origin>,
+    /// True if the VM's firmware, buses or boot disk have changed since its backup.
+    pub has_earlier_hardware: bool,
     /// The parsed description in the manifest of `latest`.
     description: Option<Description>,
 }
@@ -31,7 +36,8 @@ impl Part {
     pub fn new(object: Object, latest: Option<LatestBackup>) -> Self {
         let manifest = latest.as_ref().and_then(|latest| latest.manifest.as_ref().ok());
         let description = manifest.and_then(|manifest| serde_json::from_str(&manifest.description).ok());
-        Self { object, latest, here: None, disk_schedules: BTreeMap::new(), description }
+        let (disk_schedules, origins) = Default::default();
+        Self { object, latest, here: None, disk_schedules, origins, has_earlier_hardware: false, description }
     }
 
     pub fn backup(&self) -> Option<&Backup> {
@@ -47,6 +53,13 @@ impl Part {
             it.data_bytes.iter().copied().reduce(u64::saturating_add).unwrap_or(it.backup.size)
         };
         self.latest.as_ref().map_or(0, bytes)
+    }
+
+    /// Returns the bytes that a new volume of `size` bytes needs for a disk of the backup. It may be a clone of its image.
+    pub fn bytes_needed(&self, position: u16, size: u64, is_clone: bool) -> u64 {
+        let stored = self.latest.as_ref().and_then(|it| it.data_bytes.get(usize::from(position)).copied());
+        let measured = self.description().and_then(|it| it.bytes_needed(position, is_clone));
+        stored.into_iter().chain(measured).fold(size, u64::min)
     }
 
     /// Returns the commands that give `subject`, which was restored from this part, its schedules and its clients.
@@ -73,9 +86,12 @@ impl Part {
         self.description().and_then(|it| it.vm.as_ref()).map_or(&[], |vm| vm.cdroms())
     }
 
-    /// Returns true if this is a VM that has the image `other` in a CD-ROM drive. The image must return first.
+    /// Returns true if this is a VM that has the image `other` in a CD-ROM drive, or is a clone of it. The image must return
+    /// first.
     pub fn needs(&self, other: &Part) -> bool {
-        other.object.subject_type == SubjectType::Image && self.cdroms().contains(&other.object.name)
+        let Object { subject_type, name, .. } = &other.object;
+        *subject_type == SubjectType::Image
+            && (self.cdroms().contains(name) || self.origins.values().any(|origin| origin.image == *name))
     }
 
     /// Returns the backup, and the object that it becomes.
@@ -100,13 +116,18 @@ impl Part {
             networks,
             ..RestoreBackup::default()
         };
-        Ok((&latest.backup, restored(map, &manifest, self.object.name.clone(), &single)?))
+        let mut new = restored(map, &manifest, self.object.name.clone(), &single)?;
+        self.share_origins(map, &mut new);
+        Ok((&latest.backup, new))
     }
 
     /// Gives a VM the settings and the interfaces that it had last, in place of those in its backup.
     fn take_last_settings(&mut self) -> Option<()> {
         let description = self.description.as_mut()?;
-        description.vm.as_mut()?.take_settings_of(self.object.machine.as_ref()?);
+        let later = self.object.machine.as_ref()?;
+        self.has_earlier_hardware =
+            !description.has_hardware_of(later, &self.object.disk_settings, self.object.boot_disk.as_ref());
+        description.vm.as_mut()?.take_settings_of(later);
         description.take_disk_settings(&self.object.disk_settings);
         description.networks.clear();
         self.latest.as_mut()?.manifest.as_mut().ok()?.description =
@@ -158,6 +179,7 @@ pub(super) fn pair(chosen: &Chosen, mut backups: Vec<LatestBackup>) -> (Vec<Part
 
     pass_schedules_to_vms(&mut alive);
     drop_covered_disks(&mut alive);
+    origins::link(&mut alive);
     put_in_order(&mut alive);
     (alive, deleted)
 }
@@ -203,7 +225,7 @@ fn put_in_order(parts: &mut [Part]) {
         (urgency, object.subject_type == SubjectType::Image, object.name.clone())
     });
 
-    // Move each image in a CD-ROM drive before the first VM that has it.
+    // Move each image before the first VM that needs it.
     for at in 0..parts.len() {
         if parts[at].object.subject_type == SubjectType::Image
             && let Some(user) = parts[..at].iter().position(|part| part.needs(&parts[at]))

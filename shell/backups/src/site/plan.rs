@@ -15,7 +15,9 @@ use holdfast_api::size::show;
 use holdfast_api::snapshots::SubjectType;
 use holdfast_backup_core::Backup;
 use holdfast_backup_core::site::{Inventory, cluster_of};
-use holdfast_cluster::{ClusterMap, Command, Heir, Image, NewDisk, Restored, Subject, TaskId, apply};
+use holdfast_cluster::{
+    ClusterMap, Command, DiskContent, Heir, Image, NewDisk, Restored, Subject, TaskId, apply,
+};
 use holdfast_host::rejection::rejected;
 use holdfast_host::unix_seconds;
 use holdfast_types::VmId;
@@ -105,15 +107,21 @@ impl Plan {
         let mut planner =
             Planner { map: map.clone(), target, request, devices, new_rules, histories, plan, totals };
         planner.check_source(&chosen, &inventory.unreadable);
+        let mut namesakes = BTreeSet::new();
         for part in parts.iter_mut().filter(|part| part.object.subject_type == SubjectType::Image) {
             if part.here.is_none()
                 && let Some(namesake) = successors.in_place_of(&part.object)
             {
                 part.here = Some(namesake);
+                namesakes.insert(part.object.name.clone());
                 planner.warn_of(&part.object.name, NAMESAKES);
             }
             planner.expect_image(&part.object.name, step_for(map, part, request));
         }
+        for part in &mut parts {
+            part.origins.retain(|_, origin| !namesakes.contains(&origin.image));
+        }
+
         chosen.site.settings.plan(&mut planner);
         claim(&planner.map, target, &mut listed);
         planner.histories = crate::store::histories(&listed);
@@ -336,8 +344,9 @@ impl Planner<'_> {
 
     /// Counts what an object needs, and plays its restore. Returns the VM, if the object is one.
     fn try_restore(&mut self, part: &Part) -> Result<Option<VmId>, Failure> {
+        self.play_image_snapshots(part)?;
         let (_, new) = part.restored(&self.map, self.request)?;
-        let Some((latest, old)) = part.latest.as_ref().zip(part.description()) else {
+        let Some(old) = part.description() else {
             return Ok(None);
         };
 
@@ -371,14 +380,21 @@ impl Planner<'_> {
             self.warn_of(name, format!("These disks {what}"));
         }
 
+        if part.has_earlier_hardware {
+            let what = "These VMs get the firmware, the buses and the boot disk of their backups, which they have changed since";
+            self.warn_of(&part.object.name, what);
+        }
+
         // Add the data to the pool's total.
         for (disk, position) in &disks {
-            let Some(position) = position.map(usize::from) else { continue };
-            let data = latest.data_bytes.get(position).map_or(disk.size, |bytes| disk.size.min(*bytes));
+            let Some(position) = *position else { continue };
+            let data =
+                part.bytes_needed(position, disk.size, matches!(disk.content, Some(DiskContent::Clone(_))));
             let all_copies = self.totals.bytes.entry(disk.pool.clone()).or_default();
             *all_copies = all_copies.saturating_add(data * u64::from(disk.copies));
 
-            let had_more_copies = old.pools.get(position).is_some_and(|(_, copies)| *copies > disk.copies);
+            let had_more_copies =
+                old.pools.get(usize::from(position)).is_some_and(|(_, copies)| *copies > disk.copies);
             if self.request.copies.is_none() && had_more_copies {
                 self.warn_of(&disk.name, "Unless you have enough hosts and give `copies`, these volumes may get fewer copies than they had");
             }

@@ -23,6 +23,7 @@ use holdfast_host::tasks::local_task;
 use holdfast_host::tasks::worker::deleted;
 use holdfast_host::unix_seconds;
 use holdfast_types::{HostId, VmId};
+use holdfast_vms::snapshots::take_image_snapshot;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -186,7 +187,7 @@ impl Run<'_> {
         }
     }
 
-    /// Takes the first part that waits for no image. A VM would otherwise lose its CD-ROM.
+    /// Takes the first part that waits for no image. A VM would otherwise lose its CD-ROM, or share no blocks.
     fn take_next(&self, waiting: &mut VecDeque<Part>) -> Option<Part> {
         let is_ready = |part: &Part| !self.running.values().chain(&*waiting).any(|other| part.needs(other));
         let at = waiting.iter().position(is_ready)?;
@@ -251,6 +252,11 @@ impl Run<'_> {
             return Ok(filling_task(map, subject));
         }
 
+        for volume in part.origins_without_snapshot(map) {
+            take_image_snapshot(shared, volume).await?;
+        }
+
+        let map = &*shared.newest_map().await;
         let (backup, new) = part.restored(map, &self.request)?;
         let sequence = backup.sequence;
         let content = UnixSeconds(backup.created);

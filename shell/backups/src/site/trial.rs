@@ -11,13 +11,14 @@ use holdfast_api::ApiError;
 use holdfast_api::size::show;
 use holdfast_backup_core::site::LatestBackup;
 use holdfast_cluster::{
-    BackupCommand, BackupWork, ClusterMap, Command, DesiredState, Restored, SpaceNeed, Subject, TaskCommand,
-    TaskId, UnixSeconds, Vm, apply,
+    BackupCommand, BackupWork, ClusterMap, Command, CommandResult, DesiredState, NewSnapshot, Restored,
+    SnapshotCommand, SpaceNeed, Subject, TaskCommand, TaskId, UnixSeconds, Vm, apply,
 };
 use holdfast_director::fit::{Starts, play_starts};
 use holdfast_director::vms::PendingReason;
-use holdfast_host::rejection::{TypedResult, rejected};
-use holdfast_types::{VmId, VolumeId};
+use holdfast_host::rejection::{TypedResult, rejected, unexpected_result};
+use holdfast_types::{SnapshotKind, VmId, VolumeId};
+use holdfast_vms::snapshots::IMAGE_SNAPSHOT;
 use std::collections::BTreeMap;
 
 /// The reason why the restore of an object would fail.
@@ -50,11 +51,29 @@ pub(super) fn end_task(map: &mut ClusterMap, task: TaskId, has_failed: bool) {
     let _ = apply(map, Command::Task(end));
 }
 
+/// Takes the snapshot of an image's volume in `map`.
+pub(super) fn snapshot_image(map: &mut ClusterMap, volume: VolumeId) -> Result<(), ApiError> {
+    let subject = Subject::Volume(volume);
+    let name = IMAGE_SNAPSHOT.into();
+    let new = NewSnapshot {
+        subject,
+        name,
+        description: None,
+        kind: SnapshotKind::Manual,
+        now: UnixSeconds::default(),
+    };
+    let begun = apply(map, Command::Snapshot(SnapshotCommand::Begin(new.into()))).map_err(rejected)?;
+    let CommandResult::Snapshots(snapshots) = begun else { return Err(unexpected_result()) };
+
+    let finish = SnapshotCommand::Finish { subject, snapshots, was_frozen: false };
+    apply(map, Command::Snapshot(finish)).map(drop).map_err(rejected)
+}
+
 fn lacking_backup(name: &str, latest: &LatestBackup) -> String {
     let backup = &latest.backup;
     let way_out = match &latest.last_whole {
         Some(whole) => format!(
-            "Backup {0:.8} of {1} is whole: run `holdfast backup restore {0:.8}` first",
+            "Backup {0:.8} of {1} is whole: leave {name} out with `except`, and then run `holdfast backup restore {0:.8}`",
             whole.id,
             jiff::Timestamp::from_second(whole.created.cast_signed()).unwrap_or_default()
         ),
@@ -69,6 +88,13 @@ fn lacking_backup(name: &str, latest: &LatestBackup) -> String {
 }
 
 impl Planner<'_> {
+    /// Plays the snapshots from which a VM's disks are cloned.
+    pub fn play_image_snapshots(&mut self, part: &Part) -> Result<(), ApiError> {
+        part.origins_without_snapshot(&self.map)
+            .into_iter()
+            .try_for_each(|volume| snapshot_image(&mut self.map, volume))
+    }
+
     /// Plays a whole restore. Returns the VM, if it has created one.
     pub fn play_restore(&mut self, part: &Part, new: Restored) -> Result<Option<VmId>, Failure> {
         if let Restored::Image(image) = &new {
@@ -110,15 +136,14 @@ impl Planner<'_> {
         let mut need = SpaceNeed::default();
         for (id, position) in volumes {
             let volume = &self.map.volumes[&id];
-            let bytes = latest.data_bytes.get(usize::from(position)).copied();
-            need.add_evenly(volume, bytes.unwrap_or(volume.size));
+            need.add_evenly(volume, part.bytes_needed(position, volume.size, self.map.is_clone(id)));
         }
         self.map.check_space(&need).map_err(|_| Failure::NoSpace)?;
         self.map.assume_written(&need);
         Ok(())
     }
 
-    /// Plays the start of the VMs that ran at the site. Leaves out each new rule that would keep one of them off, and warns
+    /// Plays the start of the VMs that ran at the site. Leaves out each new rule that would allow one of them no host, and warns
     /// of those that find no host all the same.
     pub fn play_starts(&mut self, ran: &[VmId], now: UnixSeconds) {
         let Starts { pending, exposed } = loop {
@@ -128,7 +153,8 @@ impl Planner<'_> {
             let starts = play_starts(&self.map, &Vec::from_iter(vms.filter(may_start)), now);
 
             let bans = starts.pending.values().filter_map(|reason| match reason {
-                PendingReason::Rule { bans, .. } => Some(bans.keys()),
+                // A host that the rules allow may return, or get room.
+                PendingReason::Rule { bans, allowed, .. } if allowed.is_empty() => Some(bans.keys()),
                 _ => None,
             });
             let banning = bans.flatten().find(|rule| self.new_rules.contains_key(*rule)).cloned();

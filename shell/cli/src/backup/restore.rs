@@ -149,7 +149,7 @@ impl Restore {
         output::warnings(&begun.warnings)?;
         let done = task::follow(client, begun.id, json).await.map_err(|failure| match failure {
             Failure::Api(error) if in_place && error.kind == ErrorKind::Refused => {
-                error.hint("if the restore had begun to write, the half-restored disk is read-only; restore again, or roll back").into()
+                error.hint("remove the cause, and restore again").into()
             }
             other => other,
         })?;

@@ -1,7 +1,7 @@
 //! Builds the API representation of tasks.
 
 use holdfast_api::tasks::{Progress, Task, TaskState};
-use holdfast_cluster::{ClusterMap, TaskObjectKind};
+use holdfast_cluster::{BackupJob, BackupWork, ClusterMap, TaskObjectKind, TaskWork};
 use serde_json::Value;
 
 pub fn task(map: &ClusterMap, task: &holdfast_cluster::Task, progress: Option<Progress>) -> Task {
@@ -18,13 +18,13 @@ pub fn task(map: &ClusterMap, task: &holdfast_cluster::Task, progress: Option<Pr
     });
 
     Task {
-        is_import: matches!(task.work, holdfast_cluster::TaskWork::Import { .. }),
+        is_import: matches!(task.work, TaskWork::Import { .. }),
         id: task.id.0,
         description: task.description.clone(),
         host: task.host.0,
         state,
         progress,
-        error: task.error.clone(),
+        error: task.error.as_ref().map(|error| with_undo(map, task, error)),
         error_code: error_code(task),
         cancelled: task.is_cancelled,
         started_ms: task.started.as_millis(),
@@ -61,4 +61,16 @@ fn task_result(map: &ClusterMap, task: &holdfast_cluster::Task, state: TaskState
         fields.insert("name".into(), object.name.into());
     }
     Some(result)
+}
+
+/// Adds the command that undoes a failed restore in place, for as long as that is unfinished.
+fn with_undo(map: &ClusterMap, task: &holdfast_cluster::Task, error: &str) -> String {
+    let TaskWork::Backup(BackupJob { work: BackupWork::Restore { volumes, .. }, .. }) = &task.work else {
+        return error.into();
+    };
+    let former = map.content_before_overwrite(volumes.iter().map(|(volume, _)| *volume));
+    match former.and_then(|id| map.rollback_command(id)) {
+        Some(undo) => format!("{error}; `{undo}` brings the former content back"),
+        None => error.into(),
+    }
 }

@@ -119,7 +119,7 @@ fn missing_disk_warning(cx: &Context, map: &ClusterMap, vm: &str, volume: Volume
     match found.filter(|_| cx.visible(map).has(Subject::Volume(volume))).map(|it| &it.name) {
         Some(name) => format!(
             "{vm} returns without the volume {name}, which was only attached to it. To attach it again, run \
-             `holdfast vm disk add {vm} --volume {name}`."
+             `holdfast vm disk add {vm} --volume {name}`. Its bus, its limits and its slot are not kept."
         ),
         None => format!("{vm} returns without a volume that was only attached to it."),
     }

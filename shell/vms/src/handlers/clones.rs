@@ -1,9 +1,11 @@
 //! Creates clones of volumes, VMs and images (docs/design/snapshots.md#clones).
 
 use super::cloud_init::{IN_NEW_VM, check_one_login, first_boot};
-use super::snapshots::{Purpose, find_snapshot, find_whole_snapshot};
+use super::snapshots::{Purpose, find_whole_snapshot};
 use crate::blueprint::Blueprint;
+use crate::snapshots::queries::lost_blocks_warning;
 use crate::snapshots::take;
+use crate::snapshots::{image_snapshot, take_image_snapshot};
 use holdfast_api::ApiError;
 use holdfast_api::snapshots::{CloneVm, CreateClone, SubjectType};
 use holdfast_api::tasks::Task;
@@ -21,9 +23,6 @@ use holdfast_host::request::find::find_subject;
 use holdfast_host::tasks::worker::deleted;
 use holdfast_host::{unix_seconds, view};
 use holdfast_types::{DiskRole, SnapshotId, SnapshotKind, VolumeId};
-
-/// Name of the snapshot from which the disks of an image's VMs are cloned.
-const IMAGE_SNAPSHOT: &str = "image";
 
 /// Says what a clone keeps of its original although it should not, and what it does not get.
 fn inheritance_warnings(original: &Vm, clone: &Vm) -> Vec<String> {
@@ -173,27 +172,16 @@ async fn create_vm_from(
         warnings.extend(inheritance_warnings(current, clone));
         warnings.extend(Copying::Clone.warning(&map, current, &clone.name));
     }
+    warnings.extend(lost_blocks_warning(&cx.shared, &map, origins).await);
     Ok(Task { warnings, ..task? })
 }
 
 /// Returns the snapshot from which an image's volume is cloned, and takes it at the first use. A dry run takes none.
 pub(super) async fn image_origin(cx: &Context, volume: VolumeId) -> Result<Option<SnapshotId>, ApiError> {
-    let map = cx.newest_map().await;
-    let subject = Subject::Volume(volume);
-    let found = match find_snapshot(&map, subject, IMAGE_SNAPSHOT) {
-        Ok(found) => found,
-        Err(_) if cx.caller().dry_run => return Ok(None),
-        Err(_) => {
-            match take(&cx.shared, subject, IMAGE_SNAPSHOT.into(), SnapshotKind::Manual).await {
-                Ok(taken) => taken,
-                // Another request may have taken the snapshot meanwhile.
-                Err(error) => {
-                    find_snapshot(&*cx.newest_map().await, subject, IMAGE_SNAPSHOT).map_err(|_| error)?
-                }
-            }
-        }
-    };
-    Ok(found.first().copied())
+    match image_snapshot(&*cx.newest_map().await, volume) {
+        None if !cx.caller().dry_run => take_image_snapshot(&cx.shared, volume).await.map(Some),
+        found => Ok(found),
+    }
 }
 
 pub(super) async fn flatten_volume(cx: Context, name: String) -> Result<Task, ApiError> {

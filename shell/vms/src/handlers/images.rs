@@ -85,6 +85,12 @@ async fn add_template(
     let begun = async {
         let map = cx.newest_map().await;
         let vm = map.vms.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Vm, vm))?;
+        if let Some(lost) = crate::snapshots::queries::lost_blocks_warning(&cx.shared, &map, &snapshots).await
+        {
+            let what = format!("virtual machine {} cannot become a template", vm.name);
+            return Err(ApiError::new(ErrorKind::Refused, what).hint(lost));
+        }
+
         let task = cx.new_task(&map, String::new());
         let warning = Copying::Template.warning(&map, vm, &format!("VMs from the template {name}"));
         let request = TemplateRequest { name, pool, copies, task, now: unix_seconds() };

@@ -297,6 +297,14 @@ async fn delete_snapshot(
     let map = cx.newest_map().await;
     let subject = find_subject(&map, of, &name)?;
     let snapshots = find_snapshot(&map, subject, &snapshot)?;
+    let former = map.content_before_overwrite(snapshots.iter().map(|id| id.volume));
+    if let Some(undo) = former.filter(|id| snapshots.contains(id)).and_then(|id| map.rollback_command(id)) {
+        let what =
+            format!("snapshot {snapshot} has the content from before an unfinished rollback or restore");
+        return Err(ApiError::new(ErrorKind::Conflict, what)
+            .hint(format!("repeat that first, or undo it with `{undo}`")));
+    }
+
     cx.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: snapshots.clone() })).await?;
     let after = cx.newest_map().await;
     let held_by = api_holders(&after, &Holders::new(&after).of_snapshots(snapshots));
@@ -395,6 +403,7 @@ pub async fn begin_rollback(
 
     let now = unix_seconds();
     let added = added_disks(&map, subject, &snapshots);
+    let lost = queries::lost_blocks_warning(&cx.shared, &map, &snapshots).await;
     let begin = match stopping {
         Some(vm) => SnapshotCommand::StopAndRollBack { vm: vm.id, snapshots, task, now },
         None => SnapshotCommand::Rollback { subject, snapshots, task, now },
@@ -415,6 +424,7 @@ pub async fn begin_rollback(
     warnings.extend(
         added.iter().map(|disk| format!("Disk {disk} is newer than the snapshot, and keeps its data.")),
     );
+    warnings.extend(lost);
     Ok(Task { warnings, ..shown })
 }
 

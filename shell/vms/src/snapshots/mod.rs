@@ -19,7 +19,7 @@ use holdfast_host::rpc::host_requests;
 use holdfast_host::{Shared, unix_seconds};
 use holdfast_procedures::Answer;
 use holdfast_procedures::snapshot::{SnapshotAction, SnapshotError, TakeSnapshot, responsible_host};
-use holdfast_types::{SnapshotId, SnapshotKind};
+use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -113,4 +113,21 @@ fn explain(map: &ClusterMap, subject: Subject, error: SnapshotError) -> ApiError
     };
 
     ApiError::new(ErrorKind::Unavailable, format!("no snapshot was taken, because {reason}")).hint(hint)
+}
+
+/// Name of the snapshot from which the disks of an image's VMs are cloned.
+pub const IMAGE_SNAPSHOT: &str = "image";
+
+/// Returns the [`IMAGE_SNAPSHOT`] of an image's volume, which has none before its first clone.
+pub fn image_snapshot(map: &ClusterMap, volume: VolumeId) -> Option<SnapshotId> {
+    let all = map.snapshots_of(Subject::Volume(volume));
+    all.into_iter().find(|(snapshot, _)| snapshot.name == IMAGE_SNAPSHOT)?.1.first().copied()
+}
+
+/// Takes the [`IMAGE_SNAPSHOT`] of an image's volume.
+pub async fn take_image_snapshot(shared: &Shared, volume: VolumeId) -> Result<SnapshotId, ApiError> {
+    let taken = take(shared, Subject::Volume(volume), IMAGE_SNAPSHOT.into(), SnapshotKind::Manual).await;
+    // Another request may have taken the snapshot meanwhile.
+    let found = image_snapshot(&*shared.newest_map().await, volume);
+    found.ok_or_else(|| taken.err().unwrap_or_else(holdfast_host::tasks::worker::deleted))
 }

@@ -73,6 +73,19 @@ pub async fn lost(shared: &Shared, map: &ClusterMap, state: SnapshotId) -> Resul
     Ok(found)
 }
 
+/// Says that whatever gets the content of these states cannot read all of it. Says nothing if no copy answers.
+pub async fn lost_blocks_warning(shared: &Shared, map: &ClusterMap, states: &[SnapshotId]) -> Option<String> {
+    let mut bytes = 0;
+    for state in states {
+        let ranges = lost(shared, map, *state).await.unwrap_or_default();
+        bytes += ranges.iter().map(|range| range.end - range.start).sum::<u64>();
+    }
+    let size = holdfast_api::size::show(bytes);
+    (bytes > 0).then(|| {
+        format!("{size} of this data are lost, and cannot be read. `holdfast volume losses` lists them.")
+    })
+}
+
 /// Works like [`lost`], for one segment.
 pub async fn lost_in_segment(
     shared: &Shared,

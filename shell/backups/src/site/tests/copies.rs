@@ -324,6 +324,21 @@ fn a_restored_disk_keeps_its_serial_number_when_it_is_attached_again_and_no_new_
         }
         assert_eq!(map.vms[&vm].spec.disks.last().unwrap().settings().serial(), last.settings().serial());
         assert_serials_differ(&map.vms[&vm]);
+
+        // The new disks keep theirs too, in whichever order they return.
+        let serials = |map: &ClusterMap| {
+            BTreeSet::from_iter(map.vms[&vm].spec.disks.iter().map(|it| (it.volume, it.settings().serial())))
+        };
+        let expected = serials(&map);
+        let added = ["b", "a"].map(|name| map.volume_named(name).unwrap().id);
+        for volume in added {
+            must(&mut map, Command::Vm(VmCommand::RemoveDevice { vm, device: VmDevice::Disk(volume) }));
+        }
+        for volume in added {
+            let disk = AddedDisk { volume: Some(volume), new: blank("", 1 << 20), created: NOW }.into();
+            must(&mut map, Command::Vm(VmCommand::AddDisk { vm, disk }));
+        }
+        assert_eq!(serials(&map), expected, "seed {seed}");
     }
 }
 

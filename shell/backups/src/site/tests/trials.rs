@@ -183,3 +183,42 @@ fn the_plan_names_the_vm_whose_adopted_backups_a_policy_would_delete() {
     assert_eq!(obstacles(1), "");
     assert!(obstacles(9).contains("The restore of vm-1 would fail"), "{}", obstacles(9));
 }
+
+#[test]
+fn a_strict_rule_stays_while_its_only_host_is_in_maintenance() {
+    let mut old = site(1, 128, 1 << 30);
+    let kind = RuleKind::OnlyOn([holdfast_types::HostId(1)].into());
+    let rule =
+        Rule { kind, vms: [old.vms[&VmId(1)].history].into(), is_strict: true, ..Rule::default() }.into();
+    must(&mut old, Command::Placement(PlacementCommand::AddRule { name: "licence".into(), rule }));
+    let backups = back_up_all_vms(&mut old, 0);
+
+    let mut new = cluster(2, 2);
+    must(
+        &mut new,
+        Command::Host(HostCommand::SetMaintenance { host: holdfast_types::HostId(1), on: true, now: NOW }),
+    );
+    let shown = plan(&old, backups, &new, &RestoreSite::default()).shown;
+    assert!(shown.settings.contains(&"rule licence".into()), "{shown:?}");
+    assert!(shown.warnings.concat().contains("would stay off here: vm-1"), "{shown:?}");
+}
+
+#[test]
+fn the_plan_names_a_vm_that_has_changed_its_boot_disk_since_its_backup() {
+    let mut old = cluster(1, 1);
+    let mut new = plain_vm(&old, "db", 128, blank("a", 1 << 20));
+    new.disks.push(blank("b", 1 << 20).into());
+    let vm = create(&mut old, new);
+    let backups = back_up_all_vms(&mut old, 0);
+    let is_named = |old: &ClusterMap| {
+        let shown = plan(old, backups.clone(), &cluster(2, 1), &RestoreSite::default()).shown;
+        shown.warnings.concat().contains("which they have changed since: db")
+    };
+    assert!(!is_named(&old));
+
+    let disk =
+        VmDiskChange { volume: old.volume_named("b").unwrap().id, boot_first: true, ..Default::default() };
+    let change = VmChange { disk: Some(disk.into()), ..Default::default() }.into();
+    must(&mut old, Command::Vm(VmCommand::Change { vm, change }));
+    assert!(is_named(&old));
+}
