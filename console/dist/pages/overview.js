@@ -80,7 +80,9 @@ function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting })
 function banners(restarts = []) {
     const deadHosts = all("host").filter(({ state }) => state === "down");
     const isExplained = restarts.length > 0 && restarts.every(({ host_failed, host_name }) => host_failed && deadHosts.some(({ name }) => name === host_name));
-    return alarms.value.filter(({ code }) => !(isExplained && code === "vm-restarted"));
+    // The banner of a host in maintenance tells of its missing copies.
+    const isPlanned = ({ code, severity }) => severity === "info" && code.startsWith("copies-") && deadHosts.some((host) => host.maintenance);
+    return alarms.value.filter((alarm) => !(isExplained && alarm.code === "vm-restarted") && !isPlanned(alarm));
 }
 export function Overview() {
     const rebuild = link.value === "live" && cluster.value?.rebuild;

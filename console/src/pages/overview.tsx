@@ -9,7 +9,7 @@ import { Icon, type Shape } from "../shared/icons.js";
 import { lazy } from "../shared/lazy.js";
 import { useCurrent } from "../shared/load.js";
 import { Age, Section, State, Text, UsageBar } from "../shared/parts.js";
-import { all, cluster, hostName, lastMessageAt, link, may } from "../shared/store.js";
+import { type Alarm, all, cluster, hostName, lastMessageAt, link, may } from "../shared/store.js";
 import { Table } from "../shared/table.js";
 import type { HostSummary, Pool, Rebuild, Restarts, Summary } from "../shared/types.js";
 import { AlarmList } from "./alarm.js";
@@ -80,7 +80,9 @@ function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting }:
 function banners(restarts: Restarts[] = []) {
   const deadHosts = all("host").filter(({ state }) => state === "down");
   const isExplained = restarts.length > 0 && restarts.every(({ host_failed, host_name }) => host_failed && deadHosts.some(({ name }) => name === host_name));
-  return alarms.value.filter(({ code }) => !(isExplained && code === "vm-restarted"));
+  // The banner of a host in maintenance tells of its missing copies.
+  const isPlanned = ({ code, severity }: Alarm) => severity === "info" && code.startsWith("copies-") && deadHosts.some((host) => host.maintenance);
+  return alarms.value.filter((alarm) => !(isExplained && alarm.code === "vm-restarted") && !isPlanned(alarm));
 }
 
 export function Overview() {

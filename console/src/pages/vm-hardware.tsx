@@ -179,29 +179,27 @@ const interfaceNotes = (it: VmInterface) =>
 
 export const VmHardwareTab = ({ vm }: { vm: Vm }) => (
   <>
-    <div class="beside">
-      <Section title="Disks" tools={<Buttons of="vm" it={vm} part="disks" />}>
-        <Table rows={vm.disks} id={(disk) => disk.volume} empty="No disks."
-          act={(disk) => <><ChangeDisk vm={vm} it={disk} path={diskPath(disk)} /><Remove vm={vm} what={`disk ${disk.volume}`} path={diskPath(disk)} /></>}
-          columns={[
-            { title: "Volume", by: (disk) => disk.volume, show: (disk) => <><a href={`/volumes/${disk.volume}`}>{disk.volume}</a>{disk.cloud_init && <div class="dim">name and data for the first boot</div>}</> },
-            { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => <State of={disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown")}>{disk.deleting ? "detaching, then deleted" : disk.detaching ? "detaching" : undefined}</State>, wide: true },
-            { title: "Size", by: (disk) => disk.size, show: (disk) => <DiskSize of={disk} />, right: true },
-            { title: "Bus", by: (disk) => disk.bus, show: (disk) => <>{disk.bus}{disk.pending_bus && <div class="dim">{disk.pending_bus} at next start</div>}</>, wide: true },
-            { title: "Serial number", by: (disk) => disk.serial ?? "", show: (disk) => disk.serial, wide: true },
-            { title: "Limits", by: limitsText, show: (disk) => !disk.cloud_init && <DiskLimits vm={vm} of={disk} /> },
-          ]} />
-      </Section>
-      <Section title="Networks" tools={<Buttons of="vm" it={vm} part="networks" />}>
-        <Table rows={vm.interfaces} id={(one) => one.mac} empty="No network interfaces."
-          act={(one) => may("admin") && <><ChangeInterface vm={vm} it={one} /><Remove vm={vm} what={`interface ${one.mac}`} path={`interfaces/${one.mac}`} /></>}
-          columns={[
-            { title: "Network", by: (one) => one.network, show: (one) => <>{one.network}{interfaceNotes(one).map((note) => <div class="dim">{note}</div>)}</> },
-            { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || <span class="dim">{one.static_address ? `created with ${one.static_address}` : "not reported by a guest agent"}</span> },
-            { title: "MAC address", by: (one) => one.mac, show: (one) => <code>{one.mac}</code>, wide: true },
-          ]} />
-      </Section>
-    </div>
+    <Section title="Disks" tools={<Buttons of="vm" it={vm} part="disks" />}>
+      <Table rows={vm.disks} id={(disk) => disk.volume} empty="No disks."
+        act={(disk) => <><ChangeDisk vm={vm} it={disk} path={diskPath(disk)} /><Remove vm={vm} what={`disk ${disk.volume}`} path={diskPath(disk)} /></>}
+        columns={[
+          { title: "Volume", by: (disk) => disk.volume, show: (disk) => <><a href={`/volumes/${disk.volume}`}>{disk.volume}</a>{disk.cloud_init && <div class="dim">name and data for the first boot</div>}</> },
+          { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => <State of={disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown")}>{disk.deleting ? "detaching, then deleted" : disk.detaching ? "detaching" : undefined}</State>, wide: true },
+          { title: "Size", by: (disk) => disk.size, show: (disk) => <DiskSize of={disk} />, right: true },
+          { title: "Bus", by: (disk) => disk.bus, show: (disk) => <>{disk.bus}{disk.pending_bus && <div class="dim">{disk.pending_bus} at next start</div>}</>, wide: true },
+          { title: "Serial number", by: (disk) => disk.serial ?? "", show: (disk) => disk.serial, wide: true },
+          { title: "Limits", by: limitsText, show: (disk) => !disk.cloud_init && <DiskLimits vm={vm} of={disk} /> },
+        ]} />
+    </Section>
+    <Section title="Networks" tools={<Buttons of="vm" it={vm} part="networks" />}>
+      <Table rows={vm.interfaces} id={(one) => one.mac} empty="No network interfaces."
+        act={(one) => may("admin") && <><ChangeInterface vm={vm} it={one} /><Remove vm={vm} what={`interface ${one.mac}`} path={`interfaces/${one.mac}`} /></>}
+        columns={[
+          { title: "Network", by: (one) => one.network, show: (one) => <>{one.network}{interfaceNotes(one).map((note) => <div class="dim">{note}</div>)}</> },
+          { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || <span class="dim">{one.static_address ? `created with ${one.static_address}` : "not reported by a guest agent"}</span> },
+          { title: "MAC address", by: (one) => one.mac, show: (one) => <code>{one.mac}</code>, wide: true },
+        ]} />
+    </Section>
     <Settings vm={vm} />
   </>
 );
