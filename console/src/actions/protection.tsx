@@ -81,7 +81,7 @@ function rollBack(of: Named, snapshot: Snapshot) {
 const deleteSnapshot = (of: Named, snapshot: Snapshot) =>
   openDialog({
     title: `Delete snapshot ${snapshot.name} of ${of.name}?`,
-    about: `${snapshot.clones.length ? " Its clones stay, and keep its space in use." : ""}${snapshot.kind === "backup" ? " The next backup then reads all data again." : ""}`,
+    about: `${snapshot.is_only_undo ? "Only this snapshot can undo the unfinished rollback or restore." : ""}${snapshot.clones.length ? " Its clones stay, and keep its space in use." : ""}${snapshot.kind === "backup" ? " The next backup then reads all data again." : ""}`,
     verb: "Delete",
     request: () => ["DELETE", `${pathOf(of)}/snapshots/${objectSegment(snapshot)}`],
     done: (deleted: Deleted) => freedNote(`Snapshot ${snapshot.name} is deleted`, deleted),

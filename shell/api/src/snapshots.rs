@@ -70,6 +70,9 @@ pub struct Snapshot {
     /// The disks that the virtual machine got after the snapshot. A rollback leaves them as they are.
     #[serde(default)]
     pub added: Vec<String>,
+    /// True if only this snapshot has the content from before a rollback or a restore in place that is unfinished.
+    #[serde(default)]
+    pub is_only_undo: bool,
     /// True if the guest's file systems were frozen. Otherwise they are as after a power cut.
     pub frozen: bool,
     /// True after a salvage or a recovery of the cluster. Parts of the snapshot may be from another instant.

@@ -6,8 +6,8 @@ use crate::Description;
 use crate::store::owner;
 use holdfast_cluster::{ClusterMap, Subject};
 use holdfast_host::Shared;
-use holdfast_types::{BLOCK_BYTES, SnapshotId};
-use holdfast_vms::snapshots::queries::volume_usage;
+use holdfast_types::SnapshotId;
+use holdfast_vms::snapshots::queries::own_bytes;
 use serde::{Deserialize, Serialize};
 
 /// The space of one copy of a disk.
@@ -15,27 +15,23 @@ use serde::{Deserialize, Serialize};
 pub struct Footprint {
     /// The bytes of the disk's own extents.
     pub bytes: u64,
-    /// The image from which the disk inherits the rest: the owner of its backups, and the position of its volume.
+    /// A text that is equal for all clones of one snapshot. `None` if the disk is no clone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<String>,
+    /// The image that has this snapshot: the owner of its backups, and the position of its volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<(String, usize)>,
 }
 
 impl Footprint {
-    /// Measures the disk of which `state` is a snapshot. Returns `None` for a clone of anything but an image, and if a
-    /// segment does not answer.
+    /// Measures the disk of which `state` is a snapshot. Returns `None` if a segment does not answer.
     pub(crate) async fn measure(shared: &Shared, map: &ClusterMap, state: SnapshotId) -> Option<Self> {
-        let image = match map.origin_at(state) {
-            Some(origin) => Some(image_with(map, origin)?),
-            None => None,
-        };
-
-        // Only the live volume counts whole extents. It may have lost some to a discard since the snapshot.
-        let usage = volume_usage(shared, map, state.volume).await?;
-        let live = usage.iter().filter(|it| it.snapshot == SnapshotId::live(state.volume).number);
-        let own = usage.iter().filter(|it| it.snapshot == state.number);
-        let held: u64 = live.map(|it| u64::from(it.held_last)).sum();
-        let blocks = held.max(own.map(|it| u64::from(it.blocks)).sum());
-        Some(Self { bytes: blocks * BLOCK_BYTES as u64, image })
+        let origin = map.origin_at(state);
+        Some(Self {
+            bytes: own_bytes(shared, map, state).await?,
+            origin: origin.map(|it| format!("{}.{}", map.disk_identity(None, it.volume), it.number.0)),
+            image: origin.and_then(|origin| image_with(map, origin)),
+        })
     }
 }
 
@@ -51,9 +47,9 @@ impl Description {
         self.footprints.get(usize::from(position))?.as_ref()
     }
 
-    /// Returns the bytes that a new volume needs for a disk, if they are known. It `is_clone` of the disk's image, or else
-    /// begins empty.
+    /// Returns the bytes that a new volume needs for a disk, if they are known. It `is_clone` of something like the disk's
+    /// origin, or else begins empty.
     pub(crate) fn bytes_needed(&self, position: u16, is_clone: bool) -> Option<u64> {
-        self.footprint(position).filter(|it| it.image.is_some() == is_clone).map(|it| it.bytes)
+        self.footprint(position).filter(|it| it.origin.is_some() == is_clone).map(|it| it.bytes)
     }
 }

@@ -98,7 +98,13 @@ impl One {
     fn remove(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
         let Self { name, snapshot } = self;
         let noun = of.object_type();
-        let done = context.ask(&of.endpoints().delete, (name.clone(), snapshot.clone()))?;
+        let listed = context.query(&of.endpoints().list, &name, &SnapshotQuery { sizes: false })?.items;
+        let is_only_undo = listed.iter().any(|it| it.name == snapshot && it.is_only_undo);
+        let facts =
+            if is_only_undo { "Only this snapshot can undo the unfinished rollback or restore." } else { "" };
+
+        let done =
+            context.about(&snapshot, facts).ask(&of.endpoints().delete, (name.clone(), snapshot.clone()))?;
         let held = crate::bin::deleted_text(&done);
         output::done(
             context.json(),

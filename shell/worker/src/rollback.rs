@@ -39,7 +39,7 @@ pub(super) fn measure(volumes: &[VolumeRollback]) -> io::Result<Vec<BTreeMap<u32
     Ok(sums.into_inner())
 }
 
-/// Writes those blocks of `wanted` that differ from the volume.
+/// Writes those parts of `wanted` that differ from the volume. `offset` begins an extent.
 pub fn overwrite(volume: &mut Nbd, offset: u64, wanted: Vec<u8>) -> io::Result<()> {
     let mut current = Content::zeros(wanted.len());
     if volume.read(offset, &mut current.data).is_err() {
@@ -48,7 +48,7 @@ pub fn overwrite(volume: &mut Nbd, offset: u64, wanted: Vec<u8>) -> io::Result<(
     }
 
     let wanted = Content { is_lost: vec![false; wanted.len().div_ceil(BLOCK_BYTES)], data: wanted };
-    Extent { offset, current, wanted }.write(volume)
+    Extent { offset, current, wanted, joins_writes: true }.write(volume)
 }
 
 /// Reads each extent that may differ, and passes it to `visit` with the position of its volume.
@@ -130,12 +130,25 @@ struct Extent {
     offset: u64,
     current: Content,
     wanted: Content,
+    /// True if unchanged blocks may be written too. No wanted block may then be lost.
+    joins_writes: bool,
 }
 
 impl Extent {
     fn write(&self, volume: &mut Nbd) -> io::Result<()> {
+        // Each write waits for the disks, so one covers the blocks between two changes of an extent too.
+        let mut changes = self.changes();
+        if self.joins_writes {
+            for extent in changes.chunks_mut(EXTENT_BYTES / BLOCK_BYTES) {
+                let differs = |change: &Change| *change != Change::None;
+                let span = extent.iter().position(differs).zip(extent.iter().rposition(differs));
+                let Some((first, last)) = span.filter(|_| extent.contains(&Change::Write)) else { continue };
+                extent[first..=last].fill_with(|| Change::Write);
+            }
+        }
+
         let mut start = 0;
-        for run in self.changes().chunk_by(|a, b| a == b) {
+        for run in changes.chunk_by(|a, b| a == b) {
             let at = self.offset + start as u64;
             let bytes = run.len() * BLOCK_BYTES;
             match run[0] {
@@ -192,7 +205,7 @@ impl Copier {
         let len = self.current.size.saturating_sub(offset).min(EXTENT_BYTES as u64);
         let current = Content::read(&mut self.current, offset..offset + len, &of.lost_in_current)?;
         let wanted = Content::read(&mut self.wanted, offset..offset + len, &of.lost_in_wanted)?;
-        Ok(Extent { offset, current, wanted })
+        Ok(Extent { offset, current, wanted, joins_writes: false })
     }
 }
 
@@ -213,7 +226,8 @@ mod tests {
     }
 
     fn needed_bytes(current: &[Option<u8>], wanted: &[Option<u8>]) -> u64 {
-        Extent { offset: 0, current: content(current), wanted: content(wanted) }.needed_bytes()
+        Extent { offset: 0, current: content(current), wanted: content(wanted), joins_writes: false }
+            .needed_bytes()
     }
 
     #[test]

@@ -112,8 +112,8 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
     let undo = format!("vm rollback db {}", kept["name"].as_str().expect("a name"));
     cluster.wait_alarm(1, "rollback-unfinished", &format!("holdfast {undo}"));
     assert!(cluster.refused(1, &["task", "wait", &cancelled["id"].to_string()]).contains(&undo));
-    let removal = ["vm", "snapshot", "rm", "db", kept["name"].as_str().expect("a name"), "--yes"];
-    assert!(cluster.refused(1, &removal).contains(&undo));
+    let removal = ["vm", "snapshot", "rm", "db", kept["name"].as_str().expect("a name")];
+    assert!(cluster.refused(1, &removal).contains("Only this snapshot can undo"));
     run(&format!("{undo} --yes"));
     cluster.assert_content(1, "db-3", &[(0..1, 5)]);
 

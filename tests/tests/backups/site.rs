@@ -244,7 +244,12 @@ fn clones_of_an_image_and_scattered_writes_fit_back_onto_the_same_disk() {
     old.run(1, "vm create gold web --count 3");
     old.fill("web-1", 1..2, 2);
     old.open(1, "web-2").trim(0, 4 << 20).expect("a discard");
-    for subject in ["image:gold", "scattered", "web-1", "web-2", "web-3"] {
+    old.run(1, "vm snapshot create web-1 s");
+    for name in ["fork-1", "fork-2", "fork-3"] {
+        old.run(1, &format!("vm clone web-1@s {name}"));
+    }
+    old.fill("fork-2", 2..3, 3);
+    for subject in ["image:gold", "scattered", "web-1", "web-2", "web-3", "fork-1", "fork-2", "fork-3"] {
         old.run(1, &format!("backup create {subject}"));
     }
     old.run(1, "backup describe");
@@ -255,11 +260,14 @@ fn clones_of_an_image_and_scattered_writes_fit_back_onto_the_same_disk() {
     let target = json!({ "name": "nas", "location": repository, "password": PASSWORD });
     new.post(1, "/v1/backup-targets", &target).expect("the target is added");
     new.run(1, "backup restore --all --yes");
-    assert!(new.allocated(1) <= used + 4, "{} extents, and the site had {used}", new.allocated(1));
+    // The snapshot of `web-1` has no backup, so one of its clones is a full copy.
+    assert!(new.allocated(1) <= used + 110, "{} extents, and the site had {used}", new.allocated(1));
 
     let second = 4 * MIB_BLOCKS..4 * MIB_BLOCKS + 1;
     new.assert_content(1, "web-1", &[(0..1, 1), (1..2, 2), (second.clone(), 1)]);
     new.assert_content(1, "web-2", &[(0..2, 0), (second.clone(), 1)]);
+    new.assert_content(1, "fork-2", &[(0..1, 1), (1..2, 2), (2..3, 3), (second.clone(), 1)]);
+    new.assert_content(1, "fork-3", &[(0..1, 1), (1..2, 2), (2..3, 0), (second.clone(), 1)]);
     new.assert_content(1, "scattered", &[(0..1, 1), (1..2, 0), (second, 1)]);
     assert!(!new.run(1, "backup ls").contains("has this name now"));
 }

@@ -254,7 +254,7 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     let back = cluster
         .post(1, "/v1/volumes/child/snapshots/own/rollback", &json!({ "force": true }))
         .expect("a task");
-    assert!(back["warnings"].to_string().contains("of this data are lost"), "{back}");
+    assert!(back["warnings"].to_string().contains("from volume child are lost"), "{back}");
     cluster.run(1, &format!("task wait {}", back["id"]));
 
     // A backup says what it lacks, and so does its restore.

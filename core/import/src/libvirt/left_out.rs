@@ -139,9 +139,6 @@ fn lost_detail(parent: Node<'_>, node: Node<'_>) -> Option<String> {
         {
             Some("3D acceleration".into())
         }
-        "cpu" if node.attribute("mode") == Some("host-passthrough") => {
-            Some("the host's own CPU model; `holdfast vm set --cpu host` gives that".into())
-        }
         "video" => attribute(node, "model", "heads")
             .filter(|heads| *heads != "1")
             .map(|heads| format!("{heads} screens; it gets one")),

@@ -1,7 +1,7 @@
 //! Pairs the objects of a site's description with their backups, and puts them in the order of their restore.
 
 use super::description::{Chosen, Object};
-use super::origins::{self, Origin};
+use super::origins::Origin;
 use crate::new_object::restored;
 use crate::store::map_version;
 use crate::{Description, networks, subject_type_of};
@@ -24,7 +24,7 @@ pub(super) struct Part {
     pub here: Option<Subject>,
     /// The snapshot schedules of a VM's single disks, by the disks' identities.
     pub disk_schedules: BTreeMap<String, Schedule>,
-    /// The images from which a VM's disks were cloned, by the disks' positions in the backup.
+    /// The volumes of which a VM's disks become clones, by the disks' positions in the backup.
     pub origins: BTreeMap<u16, Origin>,
     /// True if the VM's firmware, buses or boot disk have changed since its backup.
     pub has_earlier_hardware: bool,
@@ -55,11 +55,12 @@ impl Part {
         self.latest.as_ref().map_or(0, bytes)
     }
 
-    /// Returns the bytes that a new volume of `size` bytes needs for a disk of the backup. It may be a clone of its image.
+    /// Returns the bytes that a new volume of `size` bytes needs for a disk of the backup. It may be a clone of its origin.
     pub fn bytes_needed(&self, position: u16, size: u64, is_clone: bool) -> u64 {
         let stored = self.latest.as_ref().and_then(|it| it.data_bytes.get(usize::from(position)).copied());
         let measured = self.description().and_then(|it| it.bytes_needed(position, is_clone));
-        stored.into_iter().chain(measured).fold(size, u64::min)
+        let extra = self.origins.get(&position).filter(|_| is_clone).map_or(0, |origin| origin.extra_bytes);
+        stored.into_iter().chain(measured.map(|bytes| bytes + extra)).fold(size, u64::min)
     }
 
     /// Returns the commands that give `subject`, which was restored from this part, its schedules and its clients.
@@ -86,12 +87,17 @@ impl Part {
         self.description().and_then(|it| it.vm.as_ref()).map_or(&[], |vm| vm.cdroms())
     }
 
-    /// Returns true if this is a VM that has the image `other` in a CD-ROM drive, or is a clone of it. The image must return
-    /// first.
+    /// Returns true if this is a VM that has the image `other` in a CD-ROM drive, or becomes a clone of `other`. That
+    /// must return first.
     pub fn needs(&self, other: &Part) -> bool {
         let Object { subject_type, name, .. } = &other.object;
-        *subject_type == SubjectType::Image
-            && (self.cdroms().contains(name) || self.origins.values().any(|origin| origin.image == *name))
+        *subject_type == SubjectType::Image && self.cdroms().contains(name) || self.is_clone_of(&other.object)
+    }
+
+    pub fn is_clone_of(&self, other: &Object) -> bool {
+        self.origins
+            .values()
+            .any(|origin| origin.name == other.name && origin.subject_type() == other.subject_type)
     }
 
     /// Returns the backup, and the object that it becomes.
@@ -116,9 +122,7 @@ impl Part {
             networks,
             ..RestoreBackup::default()
         };
-        let mut new = restored(map, &manifest, self.object.name.clone(), &single)?;
-        self.share_origins(map, &mut new);
-        Ok((&latest.backup, new))
+        Ok((&latest.backup, restored(map, &manifest, self.object.name.clone(), &single)?))
     }
 
     /// Gives a VM the settings and the interfaces that it had last, in place of those in its backup.
@@ -179,7 +183,6 @@ pub(super) fn pair(chosen: &Chosen, mut backups: Vec<LatestBackup>) -> (Vec<Part
 
     pass_schedules_to_vms(&mut alive);
     drop_covered_disks(&mut alive);
-    origins::link(&mut alive);
     put_in_order(&mut alive);
     (alive, deleted)
 }
@@ -211,8 +214,7 @@ fn drop_covered_disks(parts: &mut Vec<Part>) {
     });
 }
 
-/// Puts the highest priority first, and within one priority the VMs that ran. Volumes follow, and images come last,
-/// except those that a VM needs.
+/// Puts the highest priority first, and within one priority the VMs that ran. Volumes follow, and images come last.
 fn put_in_order(parts: &mut [Part]) {
     // A volume that a VM has or had as a disk holds newer data than the VM's backup. It is restored before the VM, so that
     // it keeps its name.
@@ -224,13 +226,22 @@ fn put_in_order(parts: &mut [Part]) {
         let urgency = Reverse((was_disk || object.disk_of.is_some(), object.priority, object.ran));
         (urgency, object.subject_type == SubjectType::Image, object.name.clone())
     });
+}
 
-    // Move each image before the first VM that needs it.
-    for at in 0..parts.len() {
-        if parts[at].object.subject_type == SubjectType::Image
-            && let Some(user) = parts[..at].iter().position(|part| part.needs(&parts[at]))
-        {
+/// Moves each part before the first one that needs it.
+pub(super) fn put_needed_first(parts: &mut [Part]) {
+    let origins =
+        BTreeSet::from_iter(parts.iter().flat_map(|part| part.origins.values()).map(|it| it.name.clone()));
+    let may_be_needed = |it: &Object| it.subject_type == SubjectType::Image || origins.contains(&it.name);
+
+    // A moved part may have passed one that it needs, so the search continues behind it.
+    let mut at = 0;
+    while let Some(part) = parts.get(at) {
+        let users = if may_be_needed(&part.object) { &parts[..at] } else { &[] };
+        if let Some(user) = users.iter().position(|other| other.needs(part)) {
             parts[user..=at].rotate_right(1);
+            at = user;
         }
+        at += 1;
     }
 }

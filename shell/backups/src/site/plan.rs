@@ -5,9 +5,10 @@
 use super::adoption::{Successors, claim};
 use super::description::{Chosen, Object};
 use super::devices::Devices;
-use super::parts::{Part, pair};
+use super::origins;
+use super::parts::{Part, pair, put_needed_first};
 use super::some_names;
-use super::trial::{Failure, end_task};
+use super::trial::{Failure, end_task, share_origins};
 use crate::losses::Histories;
 use holdfast_api::ApiError;
 use holdfast_api::site_restore::{PoolSpace, RestoreSite, SiteObject, SitePlan, SiteStep};
@@ -118,9 +119,13 @@ impl Plan {
             }
             planner.expect_image(&part.object.name, step_for(map, part, request));
         }
-        for part in &mut parts {
-            part.origins.retain(|_, origin| !namesakes.contains(&origin.image));
-        }
+        origins::link(&mut parts, |part| {
+            let is_namesake =
+                part.object.subject_type == SubjectType::Image && namesakes.contains(&part.object.name);
+            let step = step_for(map, part, request);
+            !is_namesake && matches!(step, SiteStep::Restore | SiteStep::Restoring | SiteStep::Exists)
+        });
+        put_needed_first(&mut parts);
 
         chosen.site.settings.plan(&mut planner);
         claim(&planner.map, target, &mut listed);
@@ -344,8 +349,8 @@ impl Planner<'_> {
 
     /// Counts what an object needs, and plays its restore. Returns the VM, if the object is one.
     fn try_restore(&mut self, part: &Part) -> Result<Option<VmId>, Failure> {
-        self.play_image_snapshots(part)?;
-        let (_, new) = part.restored(&self.map, self.request)?;
+        let (_, mut new) = part.restored(&self.map, self.request)?;
+        share_origins(&mut self.map, part, &mut new)?;
         let Some(old) = part.description() else {
             return Ok(None);
         };

@@ -4,6 +4,7 @@
 
 use super::adoption::Successors;
 use super::description::Object;
+use super::origins;
 use super::parts::Part;
 use super::plan::{HALF_WRITTEN, filling_task, is_half_written};
 use super::trial::begin_restore;
@@ -22,8 +23,9 @@ use holdfast_host::rejection::TypedResult;
 use holdfast_host::tasks::local_task;
 use holdfast_host::tasks::worker::deleted;
 use holdfast_host::unix_seconds;
+use holdfast_types::SnapshotKind;
 use holdfast_types::{HostId, VmId};
-use holdfast_vms::snapshots::take_image_snapshot;
+use holdfast_vms::snapshots::{take, take_image_snapshot};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -44,6 +46,8 @@ struct Run<'a> {
     /// See [`super::plan::Plan::held`].
     held: BTreeSet<String>,
     running: BTreeMap<TaskId, Part>,
+    /// The objects whose restores have failed, and that waiting parts may still name as their origins.
+    failed: Vec<Object>,
     /// The restored VMs that are yet to be switched on.
     unstarted: Vec<(VmId, Object)>,
     report: SiteReport,
@@ -70,6 +74,7 @@ impl Repository<'_> {
             request,
             held: plan.held,
             running: BTreeMap::new(),
+            failed: Vec::new(),
             unstarted: Vec::new(),
             report,
             ended_bytes: 0,
@@ -155,6 +160,7 @@ impl Run<'_> {
             maps.mark_unchanged();
             let (map, _) = self.repository.own_restore(self.task).await?;
             self.collect(&map).await;
+            self.failed.drain(..).for_each(|failed| origins::replace(waiting.make_contiguous(), &failed));
             self.start_vms(&mut waiting).await;
 
             if reported != self.report {
@@ -187,7 +193,7 @@ impl Run<'_> {
         }
     }
 
-    /// Takes the first part that waits for no image. A VM would otherwise lose its CD-ROM, or share no blocks.
+    /// Takes the first part that waits for no other. A VM would otherwise lose its CD-ROM, or share no blocks.
     fn take_next(&self, waiting: &mut VecDeque<Part>) -> Option<Part> {
         let is_ready = |part: &Part| !self.running.values().chain(&*waiting).any(|other| part.needs(other));
         let at = waiting.iter().position(is_ready)?;
@@ -252,12 +258,22 @@ impl Run<'_> {
             return Ok(filling_task(map, subject));
         }
 
-        for volume in part.origins_without_snapshot(map) {
-            take_image_snapshot(shared, volume).await?;
+        let (backup, mut new) = part.restored(map, &self.request)?;
+        for disk in part.shareable_disks(map, &new) {
+            let snapshot = match disk.snapshot {
+                Some(snapshot) => snapshot,
+                None if disk.is_of_image => take_image_snapshot(shared, disk.volume).await?,
+                None => {
+                    let taken =
+                        take(shared, Subject::Volume(disk.volume), String::new(), SnapshotKind::Origin)
+                            .await?;
+                    taken.first().copied().ok_or_else(deleted)?
+                }
+            };
+            disk.clone_from_snapshot(&mut new, snapshot);
         }
 
         let map = &*shared.newest_map().await;
-        let (backup, new) = part.restored(map, &self.request)?;
         let sequence = backup.sequence;
         let content = UnixSeconds(backup.created);
         let backup = backup.id.clone();
@@ -319,7 +335,10 @@ impl Run<'_> {
         };
         match outcome {
             Ok(()) => self.report.restored += 1,
-            Err(error) => note(&mut self.report.failures, format!("{}: {error}", part.object.name)),
+            Err(error) => {
+                note(&mut self.report.failures, format!("{}: {error}", part.object.name));
+                self.failed.push(part.object);
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! A backup states how much data each disk has, but not where. The trial spreads that data evenly over the disk.
 
+use super::origins::Shareable;
 use super::parts::Part;
 use super::plan::Planner;
 use super::some_names;
@@ -17,7 +18,7 @@ use holdfast_cluster::{
 use holdfast_director::fit::{Starts, play_starts};
 use holdfast_director::vms::PendingReason;
 use holdfast_host::rejection::{TypedResult, rejected, unexpected_result};
-use holdfast_types::{SnapshotKind, VmId, VolumeId};
+use holdfast_types::{SnapshotId, SnapshotKind, VmId, VolumeId};
 use holdfast_vms::snapshots::IMAGE_SNAPSHOT;
 use std::collections::BTreeMap;
 
@@ -51,22 +52,27 @@ pub(super) fn end_task(map: &mut ClusterMap, task: TaskId, has_failed: bool) {
     let _ = apply(map, Command::Task(end));
 }
 
-/// Takes the snapshot of an image's volume in `map`.
-pub(super) fn snapshot_image(map: &mut ClusterMap, volume: VolumeId) -> Result<(), ApiError> {
-    let subject = Subject::Volume(volume);
-    let name = IMAGE_SNAPSHOT.into();
-    let new = NewSnapshot {
-        subject,
-        name,
-        description: None,
-        kind: SnapshotKind::Manual,
-        now: UnixSeconds::default(),
-    };
+/// Turns the disks of `new` into clones where that is possible, and takes the snapshots for them in `map`.
+pub(super) fn share_origins(map: &mut ClusterMap, part: &Part, new: &mut Restored) -> Result<(), ApiError> {
+    for disk in part.shareable_disks(map, new) {
+        let snapshot = disk.snapshot.map_or_else(|| take_snapshot(map, &disk), Ok)?;
+        disk.clone_from_snapshot(new, snapshot);
+    }
+    Ok(())
+}
+
+fn take_snapshot(map: &mut ClusterMap, disk: &Shareable) -> Result<SnapshotId, ApiError> {
+    let subject = Subject::Volume(disk.volume);
+    let (name, kind) =
+        if disk.is_of_image { (IMAGE_SNAPSHOT, SnapshotKind::Manual) } else { ("", SnapshotKind::Origin) };
+    let new =
+        NewSnapshot { subject, name: name.into(), description: None, kind, now: UnixSeconds::default() };
     let begun = apply(map, Command::Snapshot(SnapshotCommand::Begin(new.into()))).map_err(rejected)?;
     let CommandResult::Snapshots(snapshots) = begun else { return Err(unexpected_result()) };
 
+    let taken = snapshots.first().copied().ok_or_else(unexpected_result)?;
     let finish = SnapshotCommand::Finish { subject, snapshots, was_frozen: false };
-    apply(map, Command::Snapshot(finish)).map(drop).map_err(rejected)
+    apply(map, Command::Snapshot(finish)).map(|_| taken).map_err(rejected)
 }
 
 fn lacking_backup(name: &str, latest: &LatestBackup) -> String {
@@ -88,13 +94,6 @@ fn lacking_backup(name: &str, latest: &LatestBackup) -> String {
 }
 
 impl Planner<'_> {
-    /// Plays the snapshots from which a VM's disks are cloned.
-    pub fn play_image_snapshots(&mut self, part: &Part) -> Result<(), ApiError> {
-        part.origins_without_snapshot(&self.map)
-            .into_iter()
-            .try_for_each(|volume| snapshot_image(&mut self.map, volume))
-    }
-
     /// Plays a whole restore. Returns the VM, if it has created one.
     pub fn play_restore(&mut self, part: &Part, new: Restored) -> Result<Option<VmId>, Failure> {
         if let Restored::Image(image) = &new {

@@ -190,6 +190,9 @@ fn list(
         detached: left_out(&ids, |disk| matches!(disk, LeftOut::Detached(_))),
         missing: left_out(&ids, |disk| matches!(disk, LeftOut::Deleted(_))),
         added: added_disks(map, subject, &ids),
+        is_only_undo: map
+            .content_before_overwrite(ids.iter().map(|id| id.volume))
+            .is_some_and(|id| ids.contains(&id)),
         frozen: snapshot.was_frozen,
         doubtful: ids.iter().filter_map(|id| map.snapshot(*id)).any(|snapshot| snapshot.is_doubtful),
         reads_origin: ids.iter().any(|id| map.origin_at(*id).is_some()),
@@ -297,14 +300,6 @@ async fn delete_snapshot(
     let map = cx.newest_map().await;
     let subject = find_subject(&map, of, &name)?;
     let snapshots = find_snapshot(&map, subject, &snapshot)?;
-    let former = map.content_before_overwrite(snapshots.iter().map(|id| id.volume));
-    if let Some(undo) = former.filter(|id| snapshots.contains(id)).and_then(|id| map.rollback_command(id)) {
-        let what =
-            format!("snapshot {snapshot} has the content from before an unfinished rollback or restore");
-        return Err(ApiError::new(ErrorKind::Conflict, what)
-            .hint(format!("repeat that first, or undo it with `{undo}`")));
-    }
-
     cx.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: snapshots.clone() })).await?;
     let after = cx.newest_map().await;
     let held_by = api_holders(&after, &Holders::new(&after).of_snapshots(snapshots));

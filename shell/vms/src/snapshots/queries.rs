@@ -1,6 +1,7 @@
 //! Asks the copies of segments what snapshots contain.
 
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
+use holdfast_api::size::show;
 use holdfast_api::snapshots::SpaceUsage;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::ranges;
@@ -19,6 +20,8 @@ use std::ops::Range;
 const MAX_CONCURRENT_QUERIES: usize = 16;
 /// Maximum number of segments with little or no data that are asked at once. A large volume has thousands of them.
 const MAX_CONCURRENT_EMPTY_QUERIES: usize = 256;
+/// The reported size up to which [`own_bytes`] counts a segment's extents. Smaller sizes are reported too coarsely.
+const MAX_COUNTED_BYTES: u64 = 32 << 20;
 
 /// Calls `ask` for the `indexes` of a volume's segments, and returns the answers by index. Ends at the first error.
 pub(super) async fn ask_each<T, E, F: Future<Output = Result<T, E>>>(
@@ -75,15 +78,15 @@ pub async fn lost(shared: &Shared, map: &ClusterMap, state: SnapshotId) -> Resul
 
 /// Says that whatever gets the content of these states cannot read all of it. Says nothing if no copy answers.
 pub async fn lost_blocks_warning(shared: &Shared, map: &ClusterMap, states: &[SnapshotId]) -> Option<String> {
-    let mut bytes = 0;
+    let mut sentences = Vec::new();
     for state in states {
         let ranges = lost(shared, map, *state).await.unwrap_or_default();
-        bytes += ranges.iter().map(|range| range.end - range.start).sum::<u64>();
+        let bytes = ranges.iter().map(|range| range.end - range.start).sum();
+        let Some(name) = map.export_name(state.volume).filter(|_| bytes > 0) else { continue };
+        sentences
+            .push(format!("{} of this data from volume {name} are lost, and cannot be read.", show(bytes)));
     }
-    let size = holdfast_api::size::show(bytes);
-    (bytes > 0).then(|| {
-        format!("{size} of this data are lost, and cannot be read. `holdfast volume losses` lists them.")
-    })
+    (!sentences.is_empty()).then(|| sentences.join(" "))
 }
 
 /// Works like [`lost`], for one segment.
@@ -258,6 +261,31 @@ pub async fn volume_usage(shared: &Shared, map: &ClusterMap, volume: VolumeId) -
         all.extend(parts);
     }
     Some(all)
+}
+
+/// Returns about the bytes of the extents that the volume of `state` has of its own, or `None` if a segment does not answer.
+///
+/// A count reads a page for each extent. Larger segments therefore go by their reported sizes, which are off by an eighth.
+pub async fn own_bytes(shared: &Shared, map: &ClusterMap, state: SnapshotId) -> Option<u64> {
+    let live = SnapshotId::live(state.volume).number;
+    let measure = |segment| async move {
+        let reported = map.copy_bytes(segment);
+        if reported > MAX_COUNTED_BYTES {
+            return Ok(reported);
+        }
+
+        // Only the live volume counts whole extents. It may have lost some to a discard since the snapshot.
+        let Ok(Some(SnapshotAnswer::Usage(parts))) = ask_segment(shared, segment, SnapshotQuery::Usage).await
+        else {
+            return Err(());
+        };
+        let held = parts.iter().filter(|it| it.snapshot == live).map(|it| it.held_last);
+        let own = parts.iter().filter(|it| it.snapshot == state.number).map(|it| it.blocks);
+        Ok(u64::from(held.chain(own).max().unwrap_or(0)) * BLOCK_BYTES as u64)
+    };
+
+    let count = map.size_of(state)?.div_ceil(SEGMENT_BYTES) as u32;
+    Some(ask_each(map, state.volume, 0..count, measure).await.ok()?.into_values().sum())
 }
 
 /// Returns the space of each snapshot of the volumes. The number `LIVE` stands for a volume's current state.

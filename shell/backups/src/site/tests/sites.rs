@@ -3,7 +3,7 @@
 use crate::site::description::Site;
 use crate::site::devices::Devices;
 use crate::site::plan::Plan;
-use crate::site::trial::{begin_restore, end_task, snapshot_image};
+use crate::site::trial::{begin_restore, end_task, share_origins};
 use crate::store::{describe, owner};
 use holdfast_api::site_restore::RestoreSite;
 use holdfast_backup_core::site::{Inventory, LatestBackup, StoredSite};
@@ -160,10 +160,8 @@ pub fn plan_among(
 pub fn follow(plan: Plan, map: &mut ClusterMap) {
     plan.settings.into_iter().for_each(|command| _ = must(map, command));
     for part in plan.parts {
-        part.origins_without_snapshot(map)
-            .into_iter()
-            .for_each(|volume| snapshot_image(map, volume).unwrap());
-        let (_, new) = part.restored(map, &plan.shown.request).unwrap();
+        let (_, mut new) = part.restored(map, &plan.shown.request).unwrap();
+        share_origins(map, &part, &mut new).unwrap();
         let task = begin_restore(map, TARGET, new).unwrap();
         end_task(map, task, false);
 
