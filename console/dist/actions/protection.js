@@ -60,7 +60,7 @@ function rollBack(of, snapshot) {
 }
 const deleteSnapshot = (of, snapshot) => openDialog({
     title: `Delete snapshot ${snapshot.name} of ${of.name}?`,
-    about: `${snapshot.clones.length ? " Its clones stay, and keep its space in use." : ""}${snapshot.kind === "backup" ? " The next backup then reads all data again." : ""}`,
+    about: `${snapshot.is_only_undo ? "Only this snapshot can undo the unfinished rollback or restore." : ""}${snapshot.clones.length ? " Its clones stay, and keep its space in use." : ""}${snapshot.kind === "backup" ? " The next backup then reads all data again." : ""}`,
     verb: "Delete",
     request: () => ["DELETE", `${pathOf(of)}/snapshots/${objectSegment(snapshot)}`],
     done: (deleted) => freedNote(`Snapshot ${snapshot.name} is deleted`, deleted),

@@ -165,7 +165,7 @@ impl Agent {
                 actions.extend(history.freeze.is_thaw_due(&case).then_some(Action::Thaw));
                 if runs_undisturbed(&case) {
                     actions.extend(history.signs.action(now, map, &graph, vm));
-                    if history.needs_clock && !process.launch.windows {
+                    if history.needs_clock {
                         actions.push(Action::SetClock);
                     }
                     // A request to unplug cannot be cancelled, so a guest may release a device that is wanted again.

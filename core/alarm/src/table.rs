@@ -472,6 +472,11 @@ codes! {
         impact: "The disk may slow down, and ages faster.",
         advice: "check the cooling of its host",
     }
+    DiskWorn = "disk-worn", Warning after 60 s, Healthy {
+        title: "A disk has used most of its endurance",
+        impact: "A worn-out SSD may fail or turn read-only. The disks with its other copies have probably worn as much.",
+        advice: "order replacements, and exchange one disk at a time with `holdfast disk evacuate DISK`",
+    }
     HostFileDamaged = "host-file-damaged", Critical after 0 s, Degraded {
         title: "A configuration file of a host is damaged",
         impact: "The program that reads the file may ignore it or fail, at the latest after a reboot.",

@@ -74,6 +74,16 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
         Some(problem(map, Code::DiskHot, disk, format!("warns of its temperature{degrees}")))
     });
 
+    let worn = map.disks.values().filter_map(|disk| {
+        let smart = disk.wear.smart.as_ref().filter(|smart| smart.is_worn() && disk.serves())?;
+        Some(problem(
+            map,
+            Code::DiskWorn,
+            disk,
+            format!("has used {} % of its endurance", smart.wear_percent?),
+        ))
+    });
+
     let unread = map
         .disks
         .values()
@@ -85,6 +95,7 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
         .chain(slow)
         .chain(low_on_space)
         .chain(hot)
+        .chain(worn)
         .chain(unread)
         .chain(map.disks.values().filter_map(|disk| full_journal(map, disk)))
         .chain(map.hosts.keys().filter_map(|host| many_copies(map, *host)))
@@ -407,6 +418,17 @@ mod tests {
     use super::*;
     use holdfast_types::{DiskId, DiskIncarnation, ReplicaRef, SegmentKey};
     use std::string::ToString;
+
+    #[test]
+    fn a_drive_is_reported_from_four_fifths_of_its_endurance() {
+        let is_reported = |percent| {
+            let mut map = crate::maintenance::tests::cluster();
+            let smart = Smart { wear_percent: Some(percent), ..Smart::default() };
+            map.disks.get_mut(&DiskId(2)).unwrap().wear.make_mut().smart = Some(smart);
+            disks(&map).any(|problem| problem.code == Code::DiskWorn)
+        };
+        assert_eq!([79, 80, 200].map(is_reported), [false, true, true]);
+    }
 
     #[test]
     fn copies_without_room_are_reported_with_the_bytes_needed_and_free() {

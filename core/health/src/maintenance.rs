@@ -44,14 +44,14 @@ fn is_sole_cause(map: &ClusterMap) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use alloc::{format, vec::Vec};
     use holdfast_cluster::*;
     use holdfast_types::{ClusterId, DiskId, HostId, KeyHash};
 
     /// Returns five hosts, each with a copy of one volume.
-    fn cluster() -> ClusterMap {
+    pub fn cluster() -> ClusterMap {
         let new =
             |n: u16| NewHost { name: format!("n{n}"), address: format!("n{n}"), key: KeyHash([n as u8; 32]) };
         let mut commands =

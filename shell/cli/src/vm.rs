@@ -252,7 +252,7 @@ The guest needs qemu-guest-agent. Its file systems thaw automatically when the t
         /// Name of the virtual machine
         #[arg(value_parser = value::object)]
         name: String,
-        /// Thaw automatically after this time, at most 60s [default: $freeze_time]
+        /// Thaw automatically after this time, at most 60s, or 10s for Windows [default: $freeze_time]
         #[arg(long = "for", value_name = "TIME", value_parser = value::duration)]
         time: Option<Duration>,
     },

@@ -152,9 +152,12 @@ pub(crate) async fn connect_over(
     let is_single =
         matches!(hello.purpose, Purpose::Console | Purpose::Memory | Purpose::Screen | Purpose::Throughput);
     let limit = if is_single { crate::listen::HANDSHAKE_TIMEOUT } else { CONNECT_TIMEOUT };
-    timeout(limit, attempt.handshake(identity, socket, hello))
+    let purpose = hello.purpose;
+    let stream = timeout(limit, attempt.handshake(identity, socket, hello))
         .await
-        .map_err(|_| attempt.timed_out(ConnectStage::Handshake))?
+        .map_err(|_| attempt.timed_out(ConnectStage::Handshake))??;
+    stream.suit(purpose).map_err(|e| attempt.network(e))?;
+    Ok(stream)
 }
 
 /// The intended peer of a connection attempt, used as context for errors.

@@ -243,6 +243,7 @@ async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, R
     let stream =
         HostStream::new(tokio_rustls::TlsStream::Server(stream), identity.members().admit(host, key));
     let Hello { purpose, incarnation, path, .. } = hello;
+    stream.suit(purpose).map_err(|_| RefusalReason::Closed)?;
     Ok(Accepted { host, purpose, incarnation, path, number, stream })
 }
 

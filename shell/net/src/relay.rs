@@ -257,6 +257,10 @@ pub(crate) async fn serve(mut stream: HostStream, identity: &Identity) -> std::i
         return stream.shutdown().await;
     };
     configure(&socket)?;
+    if let Some(purpose) = Purpose::from_code(request[0]) {
+        crate::stream::suit(&socket, purpose)?;
+        stream.suit(purpose)?;
+    }
     stream.write_all(&HelloResponse::Welcome.encode()).await?;
     stream.flush().await?;
     let copy =

@@ -5,6 +5,7 @@
 //! all available data.
 
 use crate::admission::{Admission, Half};
+use crate::hello::Purpose;
 use crate::tcp_info::{self, Delivery};
 use rustix::net::sockopt;
 use std::io::{self, IoSlice};
@@ -21,6 +22,11 @@ use tokio_rustls::TlsStream;
 /// notices a dead host sooner, but watches only its own connections. This timeout catches a single broken TCP
 /// flow to a host that is otherwise reachable.
 const USER_TIMEOUT_MS: u32 = 2_000;
+/// The same limit for a peer that may stop reading, because Linux also applies it while the peer's window is closed. A
+/// migration's target stalls while its host reclaims memory, and a viewer while its VPN reconnects.
+const SLOW_READER_TIMEOUT_MS: u32 = 30_000;
+/// The same limit for browsers and API clients, whose downloads nothing repeats.
+const CLIENT_TIMEOUT_MS: u32 = 120_000;
 /// Idle time before the first keepalive probe. Further probes follow every [`KEEPALIVE_INTERVAL`].
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -75,6 +81,14 @@ impl HostStream {
         }
     }
 
+    /// Gives the peer more time to read, if the `purpose` needs that.
+    pub(crate) fn suit(&self, purpose: Purpose) -> io::Result<()> {
+        match self.tls.get_ref().0.get_ref() {
+            Wire::Tcp(socket) => suit(socket, purpose),
+            Wire::Relayed(to_relay) => to_relay.suit(purpose),
+        }
+    }
+
     /// Returns a second handle of an accepted connection's socket.
     pub fn duplicate_socket(&self) -> io::Result<std::net::TcpStream> {
         match self.tls.get_ref().0.get_ref() {
@@ -100,10 +114,24 @@ impl HostStream {
 }
 
 /// Sets the socket options for a connection between hosts.
-pub fn configure(socket: &TcpStream) -> io::Result<()> {
+pub(crate) fn configure(socket: &TcpStream) -> io::Result<()> {
     keep_alive(socket, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_COUNT)?;
     sockopt::set_tcp_user_timeout(socket, USER_TIMEOUT_MS)?;
     Ok(())
+}
+
+/// Works like [`HostStream::suit`].
+pub(crate) fn suit(socket: &TcpStream, purpose: Purpose) -> io::Result<()> {
+    if matches!(purpose, Purpose::Console | Purpose::Screen | Purpose::Memory) {
+        sockopt::set_tcp_user_timeout(socket, SLOW_READER_TIMEOUT_MS)?;
+    }
+    Ok(())
+}
+
+/// Sets the socket options for the connection of a browser or an API client.
+pub fn configure_client(socket: &TcpStream) -> io::Result<()> {
+    keep_alive(socket, INITIATOR_IDLE, INITIATOR_INTERVAL, INITIATOR_COUNT)?;
+    Ok(sockopt::set_tcp_user_timeout(socket, CLIENT_TIMEOUT_MS)?)
 }
 
 /// Sets the socket options for an initiator's connection. Keepalive is needed because a host that loses power

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use std::io;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
+use std::time::UNIX_EPOCH;
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -32,6 +33,11 @@ const MAX_ERROR_CHARS: usize = 200;
 const SYNC_DELIMITER: u8 = 0xff;
 const FREEZE: &str = "guest-fsfreeze-freeze";
 const THAW: &str = "guest-fsfreeze-thaw";
+const SET_TIME: &str = "guest-set-time";
+
+/// The number of file systems that were thawed, or the agent's reason why none was frozen any more. Windows gives one if
+/// it has ended a freeze by itself.
+pub type Thawed = Result<u64, String>;
 
 /// The reason why a guest agent request failed.
 #[derive(Debug, Error)]
@@ -100,22 +106,22 @@ impl Process {
         Ok(frozen.as_u64().unwrap_or_default())
     }
 
-    /// Thaws the guest's file systems. Returns how many were thawed. Success means that none is frozen.
-    pub async fn thaw(&self) -> Result<u64, AgentError> {
+    /// Thaws the guest's file systems. Success means that none is frozen.
+    pub async fn thaw(&self) -> Result<Thawed, AgentError> {
         // Each thaw runs the guest's hook before it is answered, so a slow hook would make every repetition late too.
         // The first thaw is always sent: a freeze that fails, or finds no file system, has run its hook all the same.
         let has_thawed = self.has_unconfirmed_thaw.load(Ordering::Relaxed) && !self.is_frozen().await?;
-        let count = if has_thawed { 0 } else { self.send_thaw().await? };
+        let thawed = if has_thawed { Ok(0) } else { self.send_thaw().await? };
         self.has_unconfirmed_thaw.store(false, Ordering::Relaxed);
-        Ok(count)
+        Ok(thawed)
     }
 
-    async fn send_thaw(&self) -> Result<u64, AgentError> {
+    async fn send_thaw(&self) -> Result<Thawed, AgentError> {
         let refusal = match self.ask_agent(THAW, Value::Null, WORK_TIMEOUT).await {
-            Err(refusal @ AgentError::Refused(_)) => refusal,
-            answer => return Ok(answer?.as_u64().unwrap_or_default()),
+            Err(AgentError::Refused(refusal)) => refusal,
+            answer => return Ok(Ok(answer?.as_u64().unwrap_or_default())),
         };
-        if self.is_frozen().await? { Err(refusal) } else { Ok(0) }
+        if self.is_frozen().await? { Err(AgentError::Refused(refusal)) } else { Ok(Err(refusal)) }
     }
 
     /// Returns true if the file systems are frozen once the agent has finished all earlier requests.
@@ -127,9 +133,9 @@ impl Process {
         }
     }
 
-    /// Sets the guest's clock from its hardware clock. Does nothing if the guest has no agent.
+    /// Sets the guest's clock to the host's. Does nothing if the guest has no agent.
     pub async fn set_clock(&self) -> Result<(), AgentError> {
-        match self.ask_agent("guest-set-time", Value::Null, WORK_TIMEOUT).await {
+        match self.ask_agent(SET_TIME, Value::Null, WORK_TIMEOUT).await {
             Ok(_) | Err(AgentError::None) => Ok(()),
             Err(error) => Err(error),
         }
@@ -188,7 +194,11 @@ impl Process {
             self.has_unconfirmed_thaw.store(command == THAW, Ordering::Relaxed);
         }
         let mut request = json!({ "execute": command });
-        if !arguments.is_null() {
+        if command == SET_TIME {
+            // Read the clock after the wait for the agent. Without a time, the agent needs `hwclock`, which many guests lack.
+            let now = UNIX_EPOCH.elapsed().map_err(io::Error::other)?;
+            request["arguments"] = json!({ "time": now.as_nanos() as u64 });
+        } else if !arguments.is_null() {
             request["arguments"] = arguments;
         }
         stream.write_all(format!("{request}\n").as_bytes()).await?;

@@ -74,17 +74,20 @@ fn ask(qemu: &mut Child, kvm: bool) -> io::Result<Probe> {
         call("query-cpu-model-expansion", json!({ "type": "static", "model": { "name": name } }))
             .map(|mut it| it["model"]["props"].take())
     };
+    // The model `max` has every feature that QEMU can offer on this host.
+    let host = expand("max")?;
+    let vendor_id = host["vendor"].as_str().unwrap_or_default();
+
+    // Models of other vendors stay in the list, because running guests may have them.
     let mut models = Vec::new();
     for name in definitions.as_array().into_iter().flatten().filter_map(runnable) {
         if let Some(rank) = rank(&flags(&expand(name)?)) {
-            models.push((rank, name.to_owned()));
+            models.push(((vendor_of(name) == vendor_id, rank), name.to_owned()));
         }
     }
     models.sort_unstable();
 
-    // The model `max` has every feature that QEMU can offer on this host.
-    let host = expand("max")?;
-    let vendor = match host["vendor"].as_str().unwrap_or_default() {
+    let vendor = match vendor_id {
         _ if !kvm => "emulated",
         "GenuineIntel" => "Intel",
         "AuthenticAMD" => "AMD",
@@ -110,6 +113,18 @@ fn runnable(model: &Value) -> Option<&str> {
     (model["unavailable-features"].as_array()?.iter().all(|flag| flag == UNUSED_CPU_FLAG)
         && model["deprecated"] != true)
         .then_some(name)
+}
+
+/// Returns the ID of a model's vendor. KVM gives every model the host's, so only the name tells.
+///
+/// A guest finds the flaws of its CPU by vendor and family, and would miss them in a model of another vendor.
+fn vendor_of(model: &str) -> &'static str {
+    match model.split(['-', '_']).next() {
+        Some("EPYC" | "Opteron") => "AuthenticAMD",
+        Some("Dhyana" | "Chengdu") => "HygonGenuine",
+        Some("YongFeng" | "Shijidadao") => "  Shanghai  ",
+        _ => "GenuineIntel",
+    }
 }
 
 fn flags(properties: &Value) -> BTreeSet<String> {
@@ -139,6 +154,12 @@ mod tests {
     fn avx2_outweighs_any_number_of_other_flags() {
         let of = |more: &str| rank(&more.split(' ').chain(REQUIRED_FLAGS).map(String::from).collect());
         assert!(of("avx avx2") > of("sha-ni gfni clwb umip") && of("avx avx2") > of("avx avx2 rtm"));
+    }
+
+    #[test]
+    fn a_models_name_tells_its_vendor() {
+        let vendors = ["EPYC-Milan-v1", "EPYC-v3", "Opteron_G5-v1", "Icelake-Server-v2"].map(vendor_of);
+        assert_eq!(vendors, ["AuthenticAMD", "AuthenticAMD", "AuthenticAMD", "GenuineIntel"]);
     }
 
     #[test]

@@ -248,7 +248,7 @@ pub async fn serve_tls(listener: TcpListener, tls: Arc<ServerConfig>, router: Ro
                 connections.start(&router, Some(Client::new(&stream, peer.ip())), |router| async move {
                     // Ignore a failure to set the socket options. In that case the TLS handshake below
                     // fails too and ends the connection.
-                    let _ = holdfast_net::stream::configure(&stream);
+                    let _ = holdfast_net::stream::configure_client(&stream);
 
                     let handshake = async {
                         let greeting = LazyConfigAcceptor::new(Default::default(), stream).await?;

@@ -12,6 +12,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// Maximum duration of a freeze, because programs in the guest block until the thaw.
 pub const MAX_FREEZE: Duration = Duration::from_secs(60);
+/// Time after which Windows ends a freeze by itself (`qga/vss-win32/requester.cpp` of QEMU).
+pub const MAX_WINDOWS_FREEZE: Duration = Duration::from_secs(10);
 const MAX_SNAPSHOT_FREEZE: Pace = Pace::from_secs(2);
 /// Time for a guest to flush its file systems, after which a snapshot is taken without a freeze.
 const SNAPSHOT_FLUSH_TIMEOUT: Pace = Pace::from_secs(10);
@@ -34,7 +36,7 @@ pub async fn freeze(vms: &LocalVms, process: ProcessId, time: Pace) -> Result<u6
     Ok(Frozen::begin(vms, process, FLUSH_TIMEOUT, time).await?.file_systems)
 }
 
-/// Thaws a local guest's file systems. Returns the number of thawed file systems.
+/// Thaws a local guest's file systems. Returns the number of thawed file systems. Fails if a freeze has not held.
 pub async fn thaw(vms: &LocalVms, process: ProcessId) -> Result<u64, String> {
     let qemu = vms.process(process).ok_or(NO_PROCESS)?;
     let held = record(vms, process, |freeze, _| freeze.held()).flatten();
@@ -45,7 +47,12 @@ pub async fn thaw(vms: &LocalVms, process: ProcessId) -> Result<u64, String> {
             Err(_) => _ = freeze.release(now, id),
         });
     }
-    thawed.map_err(|e| e.to_string())
+    match thawed.map_err(|e| e.to_string())? {
+        Err(why) if held.is_some() => {
+            Err(format!("the guest has ended the freeze early, so a copy may be inconsistent: {why}"))
+        }
+        thawed => Ok(thawed.unwrap_or(0)),
+    }
 }
 
 /// A freeze that the guest has confirmed. It ends by itself when its time is up.
@@ -88,7 +95,13 @@ impl Frozen {
     }
 
     /// Makes the thaw due. Returns true if the guest was frozen until now.
-    pub fn end(self, vms: &LocalVms) -> bool {
+    ///
+    /// Only the answer to the thaw tells whether Windows has held its writes, so this waits for that.
+    pub async fn end(self, vms: &LocalVms) -> bool {
+        let is_held = record(vms, self.process, |freeze, _| freeze.held()).flatten() == Some(self.id);
+        if is_held && vms.process(self.process).is_some_and(|qemu| qemu.launch().windows) {
+            return thaw(vms, self.process).await.is_ok_and(|file_systems| file_systems > 0);
+        }
         record(vms, self.process, |freeze, now| freeze.release(now, self.id)) == Some(true)
     }
 }

@@ -47,6 +47,13 @@ pub struct Smart {
 }
 
 impl Smart {
+    /// The wear from which a drive should be replaced. Drives with the same copies wear alike, and each needs a rebuild.
+    pub const WORN_PERCENT: u8 = 80;
+
+    pub fn is_worn(&self) -> bool {
+        self.wear_percent >= Some(Self::WORN_PERCENT)
+    }
+
     /// Returns the report to store in `wear`, or `None` if the change is too small to be worth a Raft log entry.
     pub fn news_after(mut self, wear: &DiskWear) -> Option<Smart> {
         let Some(known) = wear.smart.as_ref().filter(|known| known.serial == self.serial) else {

@@ -1,6 +1,6 @@
 //! The CPUs of hosts, and the CPU models that guests get (docs/design/vms.md#cpu-models).
 
-use crate::ClusterMap;
+use crate::{ClusterMap, Format};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_settings::{CLUSTER_CPU, HOST_CPU};
@@ -22,6 +22,16 @@ const IMPORTANT_FLAGS: [&str; 10] = [
     "stibp",
     "virt-ssbd",
 ];
+/// The flags that tell a guest of Intel's CPUs to which attacks it is immune, and of the cheaper defences. Since format 56.
+///
+/// KVM offers `arch-capabilities` on AMD's CPUs too, but Windows 11 does not expect it there.
+const INTEL_IMMUNITIES: &str = "\
+    arch-capabilities rdctl-no ibrs-all skip-l1dfl-vmentry ssb-no mds-no pschange-mc-no taa-no sbdr-ssdp-no fbsdp-no psdp-no \
+    fb-clear pbrsb-no gds-no rfds-no rfds-clear bhi-no bhi-ctrl its-no flush-l1d";
+/// The same for AMD's CPUs.
+const AMD_IMMUNITIES: &str = "\
+    ibrs amd-stibp amd-psfd stibp-always-on auto-ibrs lfence-always-serializing null-sel-clr-base sbpb ibpb-brtype srso-no \
+    srso-user-kernel-no tsa-sq-no tsa-l1-no verw-clear";
 /// Number of flags that a message names.
 const MAX_NAMED_FLAGS: usize = 6;
 
@@ -84,16 +94,22 @@ fn flag_list<'a>(flags: impl Iterator<Item = &'a String>) -> Option<String> {
 }
 
 /// Returns a model with the important flags that all of `cpus` have.
-fn with_flags(vendor: &str, model: &str, cpus: &[&HostCpu]) -> GuestCpu {
-    let flags = IMPORTANT_FLAGS.into_iter().filter(|flag| cpus.iter().all(|cpu| cpu.flags.contains(*flag)));
+fn with_flags(format: Format, vendor: &str, model: &str, cpus: &[&HostCpu]) -> GuestCpu {
+    let immunities = match vendor {
+        _ if format < Format::V0_3 => "",
+        "AMD" => AMD_IMMUNITIES,
+        _ => INTEL_IMMUNITIES,
+    };
+    let wanted = IMPORTANT_FLAGS.into_iter().chain(immunities.split_whitespace());
+    let flags = wanted.filter(|flag| cpus.iter().all(|cpu| cpu.flags.contains(*flag)));
     GuestCpu { vendor: vendor.into(), model: Some(model.into()), flags: flags.map(String::from).collect() }
 }
 
 /// Returns the best CPU that all of `cpus` can run.
-fn common(cpus: &[&HostCpu]) -> Option<GuestCpu> {
+fn common(format: Format, cpus: &[&HostCpu]) -> Option<GuestCpu> {
     let first = cpus.first()?;
     let model = first.models.iter().find(|model| cpus.iter().all(|cpu| cpu.models.contains(model)))?;
-    Some(with_flags(&first.vendor, model, cpus))
+    Some(with_flags(format, &first.vendor, model, cpus))
 }
 
 impl ClusterMap {
@@ -114,7 +130,7 @@ impl ClusterMap {
         let vendors = BTreeSet::from_iter(self.host_cpus().map(|(_, cpu)| &cpu.vendor));
         vendors
             .into_iter()
-            .filter_map(|vendor| Some((vendor.clone(), common(&self.cpus_of(vendor))?)))
+            .filter_map(|vendor| Some((vendor.clone(), common(self.format, &self.cpus_of(vendor))?)))
             .collect()
     }
 
@@ -143,12 +159,12 @@ impl ClusterMap {
                 self.cpu_baseline(&cpu.vendor)
                     .cloned()
                     .filter(runs)
-                    .or_else(|| common(&self.cpus_of(&cpu.vendor)).filter(runs))
+                    .or_else(|| common(self.format, &self.cpus_of(&cpu.vendor)).filter(runs))
             }
             model => {
                 let mut peers = self.cpus_of(&cpu.vendor);
                 peers.retain(|peer| peer.offers(model));
-                Some(with_flags(&cpu.vendor, model, &peers))
+                Some(with_flags(self.format, &cpu.vendor, model, &peers))
             }
         };
 
@@ -161,5 +177,32 @@ impl ClusterMap {
             model: None,
             flags: cpu.flags.clone(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_guest_gets_the_immunities_that_all_hosts_share_once_the_upgrade_is_confirmed() {
+        let flags = |format, vendor: &str, hosts: [&str; 2]| {
+            let cpus = hosts.map(|flags| HostCpu {
+                vendor: vendor.into(),
+                models: ["model".into()].into(),
+                flags: flags.split(' ').map(String::from).collect(),
+                ..HostCpu::default()
+            });
+            Vec::from_iter(common(format, &cpus.each_ref()).unwrap().flags).join(" ")
+        };
+
+        let intel =
+            ["pcid arch-capabilities rdctl-no mds-no gds-no", "pcid arch-capabilities rdctl-no mds-no"];
+        assert_eq!(flags(Format::V0_3, "Intel", intel), "arch-capabilities mds-no pcid rdctl-no");
+        assert_eq!(flags(Format::V0_2, "Intel", intel), "pcid");
+        assert_eq!(
+            flags(Format::V0_3, "AMD", ["ibpb arch-capabilities rdctl-no auto-ibrs"; 2]),
+            "auto-ibrs ibpb"
+        );
     }
 }

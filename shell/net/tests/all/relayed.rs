@@ -275,3 +275,23 @@ async fn hosts_that_judge_all_paths_as_broken_connect_directly_until_a_relay_wor
         .await
         .expect("[timeout] the relay is tried again");
 }
+
+/// The pause is longer than the limit of the storage's links, and the data more than all buffers on the path hold.
+#[tokio::test]
+async fn a_migration_outlasts_a_reader_that_pauses() {
+    let hosts = cluster(3).await;
+    let [one, two, _] = &hosts[..] else { unreachable!() };
+    let dialled = dial_relayed(&one.identity, HostId(2), two.listener.address(), Purpose::Memory);
+    let (dialled, mut accepted) = tokio::join!(dialled, two.listener.accept());
+    let mut sender = dialled.unwrap().stream;
+
+    let sent = vec![7; 48 << 20];
+    let mut received = vec![0; sent.len()];
+    let send = async { sender.write_all(&sent).await.and(sender.flush().await) };
+    let receive = async {
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+        accepted.stream.read_exact(&mut received).await
+    };
+    tokio::try_join!(send, receive).unwrap();
+    assert!(sent == received);
+}

@@ -2,7 +2,7 @@
 
 use super::vm_creation::create_vm;
 use super::vm_refusals::explain;
-use crate::guest_agent::{Freeze, MAX_FREEZE, Thaw};
+use crate::guest_agent::{Freeze, MAX_FREEZE, MAX_WINDOWS_FREEZE, Thaw};
 use crate::thumbnail::GetThumbnail;
 use crate::{LocalVms, ResetVm, view};
 use holdfast_api::bin::Deleted;
@@ -399,14 +399,15 @@ pub(super) async fn freeze_or_thaw(
     request: Option<FreezeVm>,
 ) -> Result<Frozen, ApiError> {
     let map = cx.newest_map().await;
-    let process = cx.find_vm(&map, name)?.run.ok_or_else(|| does_not_run(name))?;
+    let vm = cx.find_vm(&map, name)?;
+    let limit = if vm.spec.settings.windows { MAX_WINDOWS_FREEZE } else { MAX_FREEZE }.as_secs();
+    let process = vm.run.ok_or_else(|| does_not_run(name))?;
     let peers = &cx.shared.peers;
     let host = process.host;
     let process = process.process;
     let count = match request {
-        Some(FreezeVm { seconds }) if !(1..=MAX_FREEZE.as_secs()).contains(&seconds) => {
-            let what =
-                format!("file systems can be frozen for 1 to {} s, not {seconds}", MAX_FREEZE.as_secs());
+        Some(FreezeVm { seconds }) if !(1..=limit).contains(&seconds) => {
+            let what = format!("the file systems of {name} can be frozen for 1 to {limit} s, not {seconds}");
             return Err(ApiError::new(ErrorKind::Invalid, what).hint("specify a duration in that range"));
         }
         Some(FreezeVm { seconds }) => peers.call_host(host, &Freeze { process, seconds }).await?,

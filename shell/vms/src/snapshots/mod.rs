@@ -93,7 +93,8 @@ async fn act(
             reply.done()
         }
         SnapshotAction::Thaw(reply) => {
-            reply.with(freeze.lock().await.take().is_some_and(|frozen| frozen.end(vms)))
+            let Some(frozen) = freeze.lock().await.take() else { return reply.with(false) };
+            reply.with(frozen.end(vms).await)
         }
     }
 }

@@ -255,8 +255,8 @@ fn judge_disk(map: &ClusterMap, disk: &Disk, flush_micros: Option<u64>) -> Findi
         Some(smart) if smart.is_hot => {
             Finding::new(Warning, result + ", and the drive is too hot", "check the cooling")
         }
-        Some(smart) if smart.wear_percent >= Some(100) => {
-            Finding::new(Warning, result + ", and the drive is worn out", "plan its replacement")
+        Some(smart) if smart.is_worn() => {
+            Finding::new(Warning, result + ", and the drive is worn", "plan its replacement")
         }
         _ if micros > GOOD_FLUSH_MICROS => {
             Finding::new(Warning, result, "each write waits for this; prefer SSDs with power-loss protection")
