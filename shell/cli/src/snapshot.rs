@@ -99,12 +99,11 @@ impl One {
         let Self { name, snapshot } = self;
         let noun = of.object_type();
         let listed = context.query(&of.endpoints().list, &name, &SnapshotQuery { sizes: false })?.items;
-        let is_only_undo = listed.iter().any(|it| it.name == snapshot && it.is_only_undo);
-        let facts =
-            if is_only_undo { "Only this snapshot can undo the unfinished rollback or restore." } else { "" };
+        if listed.iter().any(|it| it.name == snapshot && it.is_only_undo) {
+            output::warnings(&["Only this snapshot can undo the unfinished rollback or restore.".into()])?;
+        }
 
-        let done =
-            context.about(&snapshot, facts).ask(&of.endpoints().delete, (name.clone(), snapshot.clone()))?;
+        let done = context.ask(&of.endpoints().delete, (name.clone(), snapshot.clone()))?;
         let held = crate::bin::deleted_text(&done);
         output::done(
             context.json(),
