@@ -65,6 +65,8 @@ pub fn isolated(test: impl FnOnce()) {
 pub fn prepare_namespaces() {
     // Mount a private `/run`, because `ip netns` stores the names of namespaces there.
     succeed("mount", &["-t", "tmpfs", "tmpfs", "/run"]);
+    // A killed program leaves the files of libfaketime behind, and a later one with its process ID fails on them.
+    succeed("mount", &["-t", "tmpfs", "tmpfs", "/dev/shm"]);
     succeed("ip", &["link", "set", "lo", "up"]);
 }
 

@@ -117,12 +117,9 @@ fn encode_disks(encoder: &mut DescriptorEncoder<'_>, status: &EngineStatus, shar
     let slow = status.disks.iter().filter(|(_, _, usage)| usage.is_slow).count() as u64;
     gauge(encoder, "disks_slow", "Disks on this host that are slow", None, slow)?;
 
-    if let Some(wear) =
-        map.disks_of(shared.host).filter_map(|disk| disk.wear.smart.as_ref()?.wear_percent).max()
-    {
-        let help = "The used share of the rated endurance of this host's most worn drive";
-        gauge(encoder, "disk_wear_percent", help, None, wear.into())?;
-    }
+    let wear = map.disks_of(shared.host).filter_map(|disk| disk.wear.smart.as_ref()?.wear_percent).max();
+    let help = "The used share of the rated endurance of this host's most worn drive, or 0 if none states it";
+    gauge(encoder, "disk_wear_percent", help, None, wear.unwrap_or(0).into())?;
 
     let has_full_copy = |o: &OwnerStatus| o.copies.iter().any(|c| c.full && c.role == CopyRole::InSet);
     let without_room = status.owned.iter().filter(|(_, o)| has_full_copy(o)).count() as u64;

@@ -3,6 +3,7 @@
 use super::description::Object;
 use super::parts::Part;
 use super::plan::is_half_written;
+use crate::footprint::Footprint;
 use holdfast_api::snapshots::SubjectType;
 use holdfast_cluster::{ClusterMap, DiskContent, Format, Restored, Subject};
 use holdfast_types::{DiskRole, SnapshotId, VolumeId};
@@ -29,8 +30,8 @@ enum Place {
 
 /// Gives the disks of each VM their origins. Only the parts that `will_be_here` can serve as one.
 ///
-/// A disk whose image does not return becomes a clone of a sibling, in the smallest VM that has one. That order is the
-/// same for all disks, so no two VMs wait for each other.
+/// A disk whose image does not return becomes a clone of a sibling in an earlier part, so that no VM waits for a less
+/// urgent one.
 pub(super) fn link(parts: &mut [Part], will_be_here: impl Fn(&Part) -> bool) {
     let mut images = BTreeMap::new();
     for part in
@@ -44,51 +45,37 @@ pub(super) fn link(parts: &mut [Part], will_be_here: impl Fn(&Part) -> bool) {
 }
 
 /// `images` has the names of the images that return, by the owners of their backups.
-fn link_disks(
-    mut vms: Vec<&mut Part>,
-    images: &BTreeMap<String, String>,
-    will_be_here: impl Fn(&Part) -> bool,
-) {
-    vms.sort_by_cached_key(|part| {
-        let footprints = part.description().into_iter().flat_map(|it| &it.footprints).flatten();
-        (
-            part.backup().map(|it| it.size),
-            footprints.map(|it| it.bytes).sum::<u64>(),
-            part.object.name.clone(),
-        )
-    });
-
-    let mut siblings: BTreeMap<String, Origin> = BTreeMap::new();
+fn link_disks(vms: Vec<&mut Part>, images: &BTreeMap<String, String>, will_be_here: impl Fn(&Part) -> bool) {
+    // The full copy that the next clones of an origin share, if they have its size.
+    let mut siblings: BTreeMap<(String, u64), Origin> = BTreeMap::new();
     for part in vms {
-        let Some(description) = part.description() else { continue };
+        let manifest = part.latest.as_ref().and_then(|latest| latest.manifest.as_ref().ok());
+        let Some((description, manifest)) = part.description().zip(manifest) else { continue };
+
         let mut origins = BTreeMap::new();
-        let mut offers = Vec::new();
-        for ((disk, footprint), identity) in (0..).zip(&description.footprints).zip(&description.identities) {
-            let Some((footprint, key)) = footprint.as_ref().and_then(|it| Some((it, it.origin.as_ref()?)))
+        for (position, (disk, identity)) in (0..).zip(manifest.disks.iter().zip(&description.identities)) {
+            let Some(Footprint { bytes, origin: Some(origin), image }) = description.footprint(position)
             else {
                 continue;
             };
-
-            let image = footprint.image.as_ref().and_then(|(owner, position)| {
-                Some(Origin {
-                    name: images.get(owner)?.clone(),
-                    place: Place::Image(*position),
-                    extra_bytes: 0,
-                })
+            let image = image.as_ref().and_then(|(owner, at)| {
+                Some(Origin { name: images.get(owner)?.clone(), place: Place::Image(*at), extra_bytes: 0 })
             });
-            let full_bytes = part.bytes_needed(disk, u64::MAX, false);
-            let sibling = siblings.get(key).filter(|it| footprint.bytes + it.extra_bytes < full_bytes);
-            origins.extend(image.or(sibling.cloned()).map(|origin| (disk, origin)));
 
-            let place = Place::Sibling(identity.clone());
-            offers.push((
-                key.clone(),
-                Origin { name: part.object.name.clone(), place, extra_bytes: footprint.bytes },
-            ));
-        }
+            // A disk that has changed much less than the sibling serves the later ones better.
+            let key = (origin.clone(), disk.size);
+            let full_bytes = part.bytes_needed(position, disk.size, false);
+            let sibling = siblings.get(&key).filter(|it| {
+                let is_much_worse = it.extra_bytes > 2 * bytes + full_bytes / 16;
+                it.name != part.object.name && bytes + it.extra_bytes < full_bytes && !is_much_worse
+            });
 
-        for (key, origin) in offers.into_iter().filter(|_| will_be_here(part)) {
-            siblings.entry(key).or_insert(origin);
+            if let Some(origin) = image.or(sibling.cloned()) {
+                origins.insert(position, origin);
+            } else if will_be_here(part) && siblings.get(&key).is_none_or(|it| *bytes < it.extra_bytes) {
+                let place = Place::Sibling(identity.clone());
+                siblings.insert(key, Origin { name: part.object.name.clone(), place, extra_bytes: *bytes });
+            }
         }
         part.origins = origins;
     }

@@ -228,20 +228,13 @@ fn put_in_order(parts: &mut [Part]) {
     });
 }
 
-/// Moves each part before the first one that needs it.
+/// Moves each image before the first VM that needs it.
 pub(super) fn put_needed_first(parts: &mut [Part]) {
-    let origins =
-        BTreeSet::from_iter(parts.iter().flat_map(|part| part.origins.values()).map(|it| it.name.clone()));
-    let may_be_needed = |it: &Object| it.subject_type == SubjectType::Image || origins.contains(&it.name);
-
-    // A moved part may have passed one that it needs, so the search continues behind it.
-    let mut at = 0;
-    while let Some(part) = parts.get(at) {
-        let users = if may_be_needed(&part.object) { &parts[..at] } else { &[] };
-        if let Some(user) = users.iter().position(|other| other.needs(part)) {
+    for at in 0..parts.len() {
+        if parts[at].object.subject_type == SubjectType::Image
+            && let Some(user) = parts[..at].iter().position(|part| part.needs(&parts[at]))
+        {
             parts[user..=at].rotate_right(1);
-            at = user;
         }
-        at += 1;
     }
 }
